@@ -1,4 +1,5 @@
-//! What administrators change, and how it is refused. Every change that takes place is one more revision.
+//! Validates and applies changes to users, roles and permissions. Each effective change increments the auth
+//! revision, except for enabling auth.
 
 use super::layout::unpinned;
 use super::{Auth, ROOT, Role, User};
@@ -7,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Auth {
-    /// Makes a change. The caller has been decided on. A refusal changes nothing.
+    /// Applies a change. The caller must already be authorized. A rejected change has no effect.
     ///
     /// # Errors
-    /// As etcd refuses it.
+    /// Returns the same errors as etcd.
     pub fn change(&mut self, change: &AuthChange) -> Result<(), RequestError> {
         match change {
             AuthChange::Enable => self.enable(),
@@ -37,8 +38,8 @@ impl Auth {
         }
     }
 
-    /// Somebody must be able to undo it. Not a revision of its own: no answer of `decide` to one who has proved who it is
-    /// depends on an earlier one.
+    /// Requires user `root` with role `root`, so that auth can be disabled again. It does not increment the
+    /// revision, because no decision for an authenticated caller depends on an earlier one.
     fn enable(&mut self) -> Result<(), RequestError> {
         if self.enabled {
             return Ok(());
@@ -148,8 +149,8 @@ impl Auth {
             return Err(RequestError::InvalidAuthMgmt);
         }
         let mut permissions = self.role(name)?.permissions.clone();
-        // etcd compares the range with that of the first permission of this key and no other: a second one may be there
-        // twice, for two accesses.
+        // etcd compares the range only with the first permission of this key, so another range can appear
+        // twice with different access types.
         let at = permissions.partition_point(|permission| permission.key < granted.key);
         match permissions.get_mut(at) {
             Some(first) if first.key == granted.key && first.range_end == granted.range_end => {
@@ -189,7 +190,7 @@ impl Auth {
         self.roles.get(name).map(|role| &**role).ok_or(RequestError::RoleNotFound)
     }
 
-    /// In the place of the one of this name, if there is one.
+    /// Inserts or replaces a user.
     pub(super) fn put_user(&mut self, name: &str, user: User) {
         self.remove_user(name);
         self.sum = self.sum.wrapping_add(user.hash(name));
@@ -202,7 +203,7 @@ impl Auth {
         }
     }
 
-    /// In the place of the one of this name, if there is one.
+    /// Inserts or replaces a role.
     pub(super) fn put_role(&mut self, name: &str, role: Role) {
         self.remove_role(name);
         self.sum = self.sum.wrapping_add(role.hash(name));

@@ -1,4 +1,4 @@
-//! The decision.
+//! Authorization checks.
 
 use super::spans::{End, Spans};
 use super::{Auth, ROOT, Role, User};
@@ -6,31 +6,31 @@ use crate::key_range::KeyRange;
 use crate::request::{Caller, RequestError};
 use bytes::Bytes;
 
-/// What somebody would do.
+/// The access that a caller requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked<'a> {
     /// Read these keys.
     Read(&'a KeyRange),
     /// Write or delete these keys.
     Write(&'a KeyRange),
-    /// What only administrators may: users, roles, members, alarms, compactions, maintenance.
+    /// Manage users, roles, members, alarms, compactions or maintenance. Only administrators may.
     Administer,
-    /// What every user may, whatever it was granted.
+    /// An action that every existing user may perform, regardless of its permissions.
     BeSomebody,
-    /// See which roles a user has: its own matter, and the administrators'.
+    /// List a user's roles. Allowed for that user and for administrators.
     SeeUser(&'a str),
-    /// See what a role was granted: a matter of those who have it, and the administrators'.
+    /// List a role's permissions. Allowed for users with that role and for administrators.
     SeeRole(&'a str),
 }
 
 impl Auth {
-    /// Whether this caller may do that: the only place where this is decided.
+    /// Checks whether a caller has the requested access. This is the only function that authorizes requests.
     ///
-    /// Whoever has the role `root` may do everything. Everybody else may read or write a range that lies within all
-    /// that its roles were granted, taken together.
+    /// A user with the role `root` has all permissions. Any other user may read or write a range that the
+    /// union of its roles' permissions covers.
     ///
     /// # Errors
-    /// It may not, with the text that etcd has for the reason.
+    /// Returns etcd's error for the reason why access is denied.
     pub fn decide(&self, caller: &Caller, asked: Asked<'_>) -> Result<(), RequestError> {
         if !self.enabled {
             return Ok(());
@@ -50,7 +50,7 @@ impl Auth {
                 }
                 user.is_some_and(|user| is_root || self.covers(user, asked, range))
             }
-            // For these a proof holds until its time is over, as in etcd: what counts is what the user is now.
+            // As in etcd, these ignore the caller's auth revision, and check the user's current roles.
             Asked::Administer => is_root || self.is_known(user)?,
             Asked::BeSomebody => user.is_some(),
             Asked::SeeUser(name) => is_root || name == identity.name || self.is_known(user)?,
@@ -61,7 +61,8 @@ impl Auth {
         if allowed { Ok(()) } else { Err(RequestError::PermissionDenied) }
     }
 
-    /// Never allowed: a user that is there and does not administer is told so, one that is not is told that.
+    /// Never grants access. Returns `Ok(false)` (permission denied) for an existing user, and `UserNotFound`
+    /// otherwise.
     fn is_known(&self, user: Option<&std::sync::Arc<User>>) -> Result<bool, RequestError> {
         if user.is_some() { Ok(false) } else { Err(RequestError::UserNotFound) }
     }
@@ -75,10 +76,11 @@ impl Auth {
         if let KeyRange::Span { end, .. } = range
             && range.is_empty()
         {
-            // No key is in it. etcd looks for a grant that goes from below its end to past its start.
+            // For an empty range, etcd requires a permission that starts below its end and extends past its
+            // start.
             return user.roles.iter().filter_map(spans).any(|spans| spans.surround(start, end));
         }
-        // From span to span, each the one that goes furthest, until one goes far enough or none goes on.
+        // Greedily follow the span that extends furthest, until the range is covered or there is a gap.
         let wanted = End::of(range);
         let mut reached = Bytes::copy_from_slice(start);
         loop {

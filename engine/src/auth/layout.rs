@@ -1,4 +1,4 @@
-//! Users and roles as bytes: in a snapshot, and in what the state hash adds up (docs/data-format.md).
+//! The encoding of users and roles, for snapshots and the state hash (docs/data-format.md).
 
 use super::{Auth, Role, User};
 use crate::codec::{DecodeError, Decoder, Encode};
@@ -9,18 +9,18 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use twox_hash::XxHash3_128;
 
-/// What an item is, as its first byte says. Roles come before users.
+/// The type tag in an item's first byte. Roles precede users.
 const ROLE: u8 = 1;
 const USER: u8 = 2;
 
 impl Auth {
-    /// What does not grow with users and roles: of a snapshot's header and of the state hash.
+    /// Encodes the fixed-size fields, for the snapshot header and the state hash.
     pub(crate) fn put_summary(&self, out: &mut Vec<u8>) {
         out.put_bool_field(self.enabled);
         out.put_u64_field(self.revision);
     }
 
-    /// The sum of the hashes of all users and roles: equal for equal ones, whatever the order they came in.
+    /// The sum of the hashes of all users and roles, which is independent of the order of insertion.
     pub(crate) fn sum(&self) -> u128 {
         self.sum
     }
@@ -62,7 +62,7 @@ impl Role {
     }
 }
 
-/// A user as a backup keeps it.
+/// A user as stored in a backup.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeptUser {
     pub(crate) name: String,
@@ -70,7 +70,7 @@ pub(crate) struct KeptUser {
     pub(crate) roles: BTreeSet<String>,
 }
 
-/// A role as a backup keeps it, its permissions in order of key.
+/// A role as stored in a backup, with its permissions sorted by key.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeptRole {
     pub(crate) name: String,
@@ -78,7 +78,7 @@ pub(crate) struct KeptRole {
 }
 
 impl Auth {
-    /// The users, by name.
+    /// The users, sorted by name.
     pub(crate) fn kept_users(&self) -> impl Iterator<Item = KeptUser> {
         self.users.iter().map(|(name, user)| {
             let User { password, roles } = &**user;
@@ -86,7 +86,7 @@ impl Auth {
         })
     }
 
-    /// The roles, by name.
+    /// The roles, sorted by name.
     pub(crate) fn kept_roles(&self) -> impl Iterator<Item = KeptRole> {
         let kept = |(name, role): (&String, &Arc<Role>)| KeptRole {
             name: name.clone(),
@@ -95,7 +95,7 @@ impl Auth {
         self.roles.iter().map(kept)
     }
 
-    /// Of what a backup kept.
+    /// Builds the auth state from the contents of a backup.
     pub(crate) fn kept(enabled: bool, revision: u64, roles: Vec<KeptRole>, users: Vec<KeptUser>) -> Auth {
         let mut auth = Auth { enabled, revision, ..Auth::default() };
         for KeptRole { name, permissions } in roles {
@@ -108,14 +108,14 @@ impl Auth {
     }
 }
 
-/// A permission, here as in a command.
+/// Encodes a permission, for snapshots and commands.
 pub(crate) fn put_permission(out: &mut impl Encode, permission: &Permission) {
     out.put_u8_field(permission.access.number());
     out.put_bytes_field(&permission.key);
     out.put_bytes_field(&permission.range_end);
 }
 
-/// Such a permission. Whether its range is one is not looked at.
+/// Decodes a permission without validating its range.
 pub(crate) fn read_permission(from: &mut Decoder) -> Result<Permission, DecodeError> {
     let number = from.u8("access")?;
     let access = Access::of_number(i32::from(number))
@@ -127,11 +127,11 @@ pub(crate) fn read_permission(from: &mut Decoder) -> Result<Permission, DecodeEr
     })
 }
 
-/// Writes roles and users piece by piece.
+/// Encodes roles and users in chunks.
 #[derive(Debug)]
 pub(crate) struct AuthWriter {
     auth: Auth,
-    /// The last ones written.
+    /// The last role and the last user written.
     role: Option<String>,
     user: Option<String>,
 }
@@ -141,7 +141,8 @@ impl AuthWriter {
         AuthWriter { auth, role: None, user: None }
     }
 
-    /// The next piece, which ends with the item that makes it so large; `None` after the last.
+    /// Returns the next chunk, which ends with the item that brings its size to `bytes`. Returns `None` after
+    /// the last chunk.
     pub(crate) fn next_piece(&mut self, bytes: usize) -> Option<Vec<u8>> {
         let mut out = Vec::new();
         let after = self.role.clone().map_or(Unbounded, Excluded);
@@ -164,14 +165,14 @@ impl AuthWriter {
     }
 }
 
-/// Reads what `AuthWriter` wrote, whatever it is.
+/// Decodes and validates the output of `AuthWriter`.
 #[derive(Debug, Default)]
 pub(crate) struct AuthReader {
     auth: Auth,
 }
 
 impl AuthReader {
-    /// Takes a piece in.
+    /// Decodes one chunk.
     pub(crate) fn piece(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
         while from.remaining() > 0 {
             match from.u8("role or user")? {
@@ -183,7 +184,7 @@ impl AuthReader {
         Ok(())
     }
 
-    /// All of it, with the summary of the header.
+    /// Returns the decoded state, completed with the fields from the header.
     pub(crate) fn finish(self, enabled: bool, revision: u64) -> Auth {
         Auth { enabled, revision, ..self.auth }
     }
@@ -220,7 +221,7 @@ impl AuthReader {
     }
 }
 
-/// Not a slice of what it came in.
+/// Copies a permission, so that it does not keep its source buffer alive.
 pub(super) fn unpinned(permission: Permission) -> Permission {
     Permission {
         access: permission.access,
@@ -229,7 +230,7 @@ pub(super) fn unpinned(permission: Permission) -> Permission {
     }
 }
 
-/// Who asks: one byte for a client that is nobody.
+/// Encodes a caller. An anonymous caller takes one byte.
 pub(crate) fn put_caller(out: &mut impl Encode, caller: &Caller) {
     match caller {
         Caller::Member => out.put_u8_field(0),
@@ -242,7 +243,7 @@ pub(crate) fn put_caller(out: &mut impl Encode, caller: &Caller) {
     }
 }
 
-/// Such a caller.
+/// Decodes a caller.
 pub(crate) fn read_caller(from: &mut Decoder) -> Result<Caller, DecodeError> {
     Ok(match from.u8("caller")? {
         0 => Caller::Member,

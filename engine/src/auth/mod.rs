@@ -1,22 +1,26 @@
-//! Who may do what: users, their roles, what roles were granted; replicated like everything else.
+//! Role-based access control: the replicated users, roles and permissions.
 //!
-//! `Auth` is the state, changed by `change` alone, and by commands alone. `decide` is the only function that says yes or
-//! no, from the caller, what it asks for, and this state; no flag, clock or member-local thing has a part in it.
+//! `Auth` is the state, which commands modify only through `change`. `decide` is the only function that
+//! authorizes requests. It depends on the caller, the requested access and this state, and never on flags,
+//! clocks or member-local state.
 //!
-//! Where it is asked:
+//! Authorization happens at these points:
 //!
-//! - **Commands**: where they are applied, by `state`, on every member alike. The command carries its caller and the auth
-//!   revision at which that was proved, so what changed in between is seen. Nothing of a command is decided at its
-//!   admission: a member that lags would refuse what was granted elsewhere.
-//! - **Reads**: where their view is handed out, in the state that the view is of. Lists of leases, members, alarms, users
-//!   and roles likewise.
-//! - **Questions about leases**: by the leader, in the state that it answers from; the caller travels in the question.
-//! - **Watches**: at their creation, in the state that they begin in. A watcher goes on when the right is lost, as in etcd:
-//!   its stream ends with its client's connection.
+//! - **Commands** are checked at apply, by `state`, identically on every member. A command carries its caller
+//!   and the auth revision at which the caller authenticated, so changes in between are detected. Commands
+//!   are not checked at admission, because a lagging member would reject permissions that it has not applied
+//!   yet.
+//! - **Reads** are checked when their view is taken, against the same state. So are listings of leases,
+//!   members, alarms, users and roles.
+//! - **Lease requests** are checked by the leader, against the state that it responds from. The forwarded
+//!   request carries the caller.
+//! - **Watches** are checked at creation. As in etcd, a watcher continues after its permission is revoked,
+//!   until the client's connection closes.
 //!
-//! Which of etcd's texts: a caller that is nobody, while auth is on, is told `user name is empty`; one whose proof is
-//! older than the last change, `revision of auth store is old`, and proving it again helps; one without the right,
-//! `permission denied`. A token that is not good is refused before all that, in the shell (`invalid auth token`).
+//! The errors are etcd's. While auth is enabled, an anonymous caller gets `user name is empty`. A caller that
+//! authenticated before the last change gets `revision of auth store is old`, and must authenticate again. A
+//! caller without permission gets `permission denied`. The server rejects an invalid token before any of
+//! these checks (`invalid auth token`).
 
 mod change;
 mod decide;
@@ -39,14 +43,14 @@ pub(crate) use layout::{
     AuthReader, AuthWriter, KeptRole, KeptUser, put_caller, put_permission, read_caller, read_permission,
 };
 
-/// The user and the role that administer. Whoever has the role may do everything.
+/// The name of the administrative user and role. A user with this role has all permissions.
 pub const ROOT: &str = "root";
 
-/// Users, roles and permissions. A copy is cheap and does not change.
+/// Users, roles and permissions. Clones are cheap and are unaffected by later changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
     enabled: bool,
-    /// 1 in a new cluster, and one more with each change: 0 is no revision.
+    /// Starts at 1 and increases with each change. 0 is not a valid revision.
     revision: u64,
     users: Arc<BTreeMap<String, Arc<User>>>,
     roles: Arc<BTreeMap<String, Arc<Role>>>,
@@ -57,7 +61,7 @@ pub struct Auth {
 /// One user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct User {
-    /// bcrypt's hash; `None` where there is no password to log in with.
+    /// The bcrypt hash, or `None` if the user has no password.
     password: Option<Secret>,
     roles: BTreeSet<String>,
 }
@@ -65,11 +69,11 @@ struct User {
 /// One role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Role {
-    /// In order of key; of one key, in the order they were granted.
+    /// Sorted by key, and then in the order in which they were granted.
     permissions: Vec<Permission>,
-    /// What they open for reading, merged.
+    /// The merged readable ranges.
     read: Spans,
-    /// What they open for writing, merged.
+    /// The merged writable ranges.
     write: Spans,
 }
 
@@ -80,27 +84,27 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// Whether callers are held to what was granted.
+    /// Whether permissions are enforced.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Counts the changes.
+    /// The auth revision, which increases with each change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Moves the revision on without a change: whoever proved who it is to another history of this state proves it again.
-    /// `None` where that is too far.
+    /// Advances the revision without any change, so that callers that authenticated against another history
+    /// of this state must authenticate again. Returns `None` on overflow.
     pub(crate) fn skip_revisions(&mut self, by: u32) -> Option<()> {
         self.revision = self.revision.checked_add(u64::from(by))?;
         Some(())
     }
 
-    /// What a log-in is held against.
+    /// Returns the password hash to check a login against.
     ///
     /// # Errors
-    /// Auth is off, there is no such user, or it has no password.
+    /// Fails if auth is disabled, or the user does not exist or has no password.
     pub fn password_of(&self, name: &str) -> Result<Password, RequestError> {
         if !self.enabled {
             return Err(RequestError::AuthNotEnabled);
@@ -110,11 +114,11 @@ impl Auth {
         Ok(Password { hash, auth_revision: self.revision })
     }
 
-    /// A password was checked at `auth_revision`: whether its user may have a token now.
+    /// Checks whether a user whose password was verified at `auth_revision` may get a token now.
     ///
     /// # Errors
-    /// Auth is off, the user is gone or has no password any more; or something changed since, and the password is to be
-    /// checked again.
+    /// Fails if auth is disabled, or the user no longer exists or has no password. Also fails if the auth
+    /// state has changed since, in which case the password must be verified again.
     pub fn admits_log_in(&self, name: &str, auth_revision: u64) -> Result<(), RequestError> {
         match self.password_of(name) {
             Err(RequestError::NoPasswordUser) => Err(RequestError::AuthFailed),
@@ -124,10 +128,10 @@ impl Auth {
         }
     }
 
-    /// Answers what may be read: the caller has been decided on.
+    /// Serves a read. The caller must already be authorized.
     ///
     /// # Errors
-    /// There is no such user or role.
+    /// Fails if the user or role does not exist.
     pub fn read(&self, read: &AuthRead) -> Result<AuthResponse, RequestError> {
         Ok(match read {
             AuthRead::Status => {
@@ -148,13 +152,14 @@ impl Auth {
 }
 
 impl Role {
-    /// A role of these permissions, in their order.
+    /// Builds a role from permissions, preserving their order.
     fn of(permissions: Vec<Permission>) -> Role {
         let (read, write) = (Spans::to_read(&permissions), Spans::to_write(&permissions));
         Role { permissions, read, write }
     }
 
-    /// Role `root` shows one permission for everything, whatever it was granted, as in etcd.
+    /// The permissions to report. As in etcd, role `root` reports one permission for all keys, regardless of
+    /// its grants.
     fn shown(&self, name: &str) -> Vec<Permission> {
         if name != ROOT {
             return self.permissions.clone();

@@ -1,7 +1,7 @@
-//! What permissions open, merged: spans of keys that neither overlap nor touch, in order.
+//! The key ranges that permissions cover, merged into sorted spans that neither overlap nor touch.
 //!
-//! A key alone is the span from it to its successor, which is the key with a zero byte after it: so two neighbouring
-//! keys that were each granted are together the range over both, as in etcd.
+//! A single key is the span up to its successor, which is the key with a zero byte appended. As in etcd,
+//! permissions for two adjacent keys therefore cover the range of both.
 
 use crate::key_range::KeyRange;
 use crate::request::{Access, Permission};
@@ -17,17 +17,17 @@ struct Span {
     end: End,
 }
 
-/// The first key past a span.
+/// The exclusive end of a span.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
-    /// This one.
+    /// The span ends before this key.
     At(Bytes),
-    /// There is none.
+    /// The span is unbounded.
     Never,
 }
 
 impl End {
-    /// Past the last key of a range.
+    /// The exclusive end of a range.
     pub(super) fn of(range: &KeyRange) -> End {
         match range {
             KeyRange::One(key) => End::At(successor(key)),
@@ -36,7 +36,7 @@ impl End {
         }
     }
 
-    /// Whether a span that ends here goes past this key.
+    /// Whether this end is greater than `key`.
     fn is_past(&self, key: &[u8]) -> bool {
         match self {
             End::At(end) => key < end.as_ref(),
@@ -45,7 +45,7 @@ impl End {
     }
 }
 
-/// The least key above this one.
+/// The smallest key greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -54,17 +54,17 @@ fn successor(key: &[u8]) -> Bytes {
 }
 
 impl Spans {
-    /// What these permissions open for reading.
+    /// The spans that these permissions allow reading.
     pub(super) fn to_read(permissions: &[Permission]) -> Spans {
         Spans::of(permissions, Access::Write)
     }
 
-    /// What these permissions open for writing.
+    /// The spans that these permissions allow writing.
     pub(super) fn to_write(permissions: &[Permission]) -> Spans {
         Spans::of(permissions, Access::Read)
     }
 
-    /// Of all but those for `other` alone.
+    /// Merges the ranges of all permissions except those whose access is `other`.
     fn of(permissions: &[Permission], other: Access) -> Spans {
         let opened = permissions.iter().filter(|permission| permission.access != other);
         let mut spans: Vec<Span> = opened
@@ -77,7 +77,7 @@ impl Spans {
         let mut merged: Vec<Span> = Vec::with_capacity(spans.len());
         for span in spans {
             match merged.last_mut() {
-                // They overlap, or one begins where the other ends.
+                // The spans overlap or are adjacent.
                 Some(last) if End::At(span.start.clone()) <= last.end => {
                     last.end = span.end.max(last.end.clone());
                 }
@@ -87,14 +87,14 @@ impl Spans {
         Spans(merged)
     }
 
-    /// Where the span ends that holds `key`, if one does.
+    /// The end of the span that contains `key`, if any.
     pub(super) fn end_of(&self, key: &[u8]) -> Option<&End> {
         let after = self.0.partition_point(|span| span.start.as_ref() <= key);
         let span = self.0.get(after.checked_sub(1)?)?;
         span.end.is_past(key).then_some(&span.end)
     }
 
-    /// Whether a span begins below `end` and goes past `start`, where `end` is not above `start`.
+    /// Whether a span starts below `end` and extends past `start`. For empty ranges, in which `end <= start`.
     pub(super) fn surround(&self, start: &[u8], end: &[u8]) -> bool {
         let after = self.0.partition_point(|span| span.start.as_ref() < end);
         after.checked_sub(1).and_then(|at| self.0.get(at)).is_some_and(|span| span.end.is_past(start))

@@ -1,5 +1,5 @@
-//! Golden scripts over users, roles and decisions. `_` stands for an empty key or range end, `END` for the range end that is
-//! a zero byte; `may USER read|write KEY [RANGE_END] [at=REVISION]` asks for a decision.
+//! Golden scripts for users, roles and authorization. `_` stands for an empty key or range end, and `END` for
+//! a range end of one zero byte. `may USER read|write KEY [RANGE_END] [at=REVISION]` checks a permission.
 
 use super::{Asked, Auth, AuthReader, AuthWriter};
 use crate::codec::Decoder;
@@ -13,7 +13,7 @@ use test_each_file::test_each_path;
 test_each_path! { in "engine/src/auth/testscripts" as scripts => run_script }
 
 fn run_script(path: &std::path::Path) {
-    goldenscript::run(&mut Script::default(), path).expect("the script holds");
+    goldenscript::run(&mut Script::default(), path).expect("the script passes");
 }
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl Runner for Script {
     }
 }
 
-/// A change as a script writes it.
+/// Parses a change from a script command.
 pub(crate) fn parsed(name: &str, words: &[&str]) -> Result<AuthChange, Box<dyn Error>> {
     let word = |at: usize| words.get(at).map_or(String::new(), |word| (*word).to_owned());
     let secret = |at: usize| Secret::new(Bytes::from(word(at)));
@@ -99,14 +99,14 @@ fn told(outcome: Result<(), RequestError>) -> String {
 }
 
 impl Script {
-    /// Besides, what was changed is written and read back: nothing gets lost, and the sum of hashes is that of the parts.
+    /// Applies a change, and checks that the new state, including its hash, survives an encoding round trip.
     fn change(&mut self, change: &AuthChange) -> String {
         let before = self.auth.revision();
         let outcome = self.auth.change(change);
         let mut writer = AuthWriter::new(self.auth.clone());
         let mut reader = AuthReader::default();
         while let Some(piece) = writer.next_piece(20) {
-            reader.piece(Decoder::new(Bytes::from(piece))).expect("what was written is read");
+            reader.piece(Decoder::new(Bytes::from(piece))).expect("the chunk decodes");
         }
         assert_eq!(reader.finish(self.auth.is_enabled(), self.auth.revision()), self.auth);
         match outcome {
@@ -145,14 +145,14 @@ impl Script {
     }
 }
 
-/// Members compare their states by a hash, in which this is what users and roles add.
+/// `sum` is the contribution of users and roles to the state hash that members compare.
 #[test]
-fn the_sum_tells_users_and_roles_apart() {
+fn sum_distinguishes_users_and_roles() {
     let of = |changes: &[&str]| {
         let mut auth = Auth::default();
         for change in changes {
             let words: Vec<&str> = change.split(' ').collect();
-            auth.change(&parsed(words[0], &words[1..]).expect("a good line")).expect("nothing to refuse");
+            auth.change(&parsed(words[0], &words[1..]).expect("a valid line")).expect("a valid change");
         }
         auth.sum()
     };
@@ -175,10 +175,10 @@ fn the_sum_tells_users_and_roles_apart() {
 }
 
 #[test]
-fn what_is_not_in_order_is_not_read() {
+fn reader_rejects_items_out_of_order() {
     let piece = |name: &str| {
         let mut auth = Auth::default();
-        auth.change(&parsed(name, &["x"]).expect("a good line")).expect("nothing to refuse");
+        auth.change(&parsed(name, &["x"]).expect("a valid line")).expect("a valid change");
         Bytes::from(AuthWriter::new(auth).next_piece(1000).expect("there is one"))
     };
     let (role, user) = (piece("role-add"), piece("user-add"));
@@ -195,9 +195,9 @@ fn what_is_not_in_order_is_not_read() {
     assert_eq!(read(&[&user, &user]), Err("user"));
 }
 
-/// A cluster that goes on from one member: tokens of before, made in another history, count no more.
+/// Skipping revisions invalidates the old history's tokens when a cluster is rebuilt from one member.
 #[test]
-fn revisions_are_moved_on_as_far_as_they_go() {
+fn skip_revisions_advances_unless_it_overflows() {
     let mut auth = Auth::default();
     assert_eq!((auth.skip_revisions(9), auth.revision()), (Some(()), 10));
     let mut auth = AuthReader::default().finish(true, u64::MAX - 1);

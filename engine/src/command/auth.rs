@@ -1,4 +1,4 @@
-//! Commands about users, roles and permissions: their bytes.
+//! Encodes and decodes the commands for users, roles and permissions.
 
 use crate::auth::{put_permission, read_permission};
 use crate::codec::{DecodeError, Decoder, Encode};

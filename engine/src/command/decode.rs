@@ -1,4 +1,5 @@
-//! Bytes to commands. They come from a disk or a peer: whatever they are, the answer is a command or an error.
+//! Decodes commands read from disk or received from a peer. Any input yields a command or an error, never a
+//! panic.
 
 use super::auth::{decode_authenticate, decode_change};
 use super::membership::{decode_membership, decode_refusal, decode_urls};
@@ -17,13 +18,15 @@ use crate::request::{
 };
 use bytes::Bytes;
 
-/// Id, caller, kind, and the byte of the least of them.
+/// The size of the smallest command: its ID, caller, kind and one byte of payload.
 const COMMAND_BYTES_MIN: usize = 8 + 4 + 8 + 1 + 1 + 1;
-/// Room is made for so many compares or operations before the first is read. Most transactions have fewer: a list that
-/// just grew would hold four places for one, which where many nest is more than all the rest.
+/// The maximum capacity preallocated for a list of compares or operations. Most lists are shorter. Without
+/// preallocation, a list of one item would reserve four, which dominates the memory of heavily nested
+/// transactions.
 const ITEMS_AT_ONCE: usize = 8;
 
-/// The commands of an entry. Keys and values are slices of `entry`; whoever keeps one copies it.
+/// Decodes the commands of an entry. Keys and values are slices of `entry`, and must be copied if they are
+/// retained.
 pub fn decode_entry(entry: Bytes) -> Result<Vec<Proposal>, DecodeError> {
     let mut from = Decoder::new(entry);
     let format = from.u8("entry format")?;
@@ -42,7 +45,7 @@ pub fn decode_entry(entry: Bytes) -> Result<Vec<Proposal>, DecodeError> {
     Ok(proposals)
 }
 
-/// One command, as `encode` wrote it.
+/// Decodes one command that `encode` wrote.
 pub fn decode(command: Bytes) -> Result<Proposal, DecodeError> {
     let mut from = Decoder::new(command);
     let id = CommandId {
@@ -100,7 +103,7 @@ fn decode_command(from: &mut Decoder) -> Result<Command, DecodeError> {
     })
 }
 
-/// The receiving member has chosen an id and raised the TTL: neither is 0 here.
+/// The receiving member has already chosen an ID and raised the TTL, so neither may be 0.
 fn decode_grant(from: &mut Decoder) -> Result<Command, DecodeError> {
     let id = LeaseId(from.i64("lease id")?);
     let ttl_secs = from.i64("lease ttl")?;
@@ -125,7 +128,7 @@ fn decode_attributes(from: &mut Decoder) -> Result<MemberAttributes, DecodeError
     Ok(MemberAttributes { id, name, client_urls, incarnation, release })
 }
 
-/// An alarm, in a command as in a snapshot.
+/// Decodes an alarm, for commands and snapshots.
 pub(crate) fn decode_alarm(from: &mut Decoder) -> Result<Alarm, DecodeError> {
     let number = from.u8("alarm kind")?;
     let kind = match number {
@@ -216,7 +219,7 @@ fn decode_txn(from: &mut Decoder, depth: usize) -> Result<Txn, DecodeError> {
     })
 }
 
-/// A list within a transaction, of items that take `bytes_min` each.
+/// Decodes a list within a transaction. Each item takes at least `bytes_min` bytes.
 fn decode_list<T>(
     from: &mut Decoder,
     what: &'static str,
@@ -224,7 +227,7 @@ fn decode_list<T>(
     mut decode_item: impl FnMut(&mut Decoder) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let count = from.count(what, bytes_min)?;
-    // Room for all would be room for a hundred times the input on each of two hundred levels, if each claims all.
+    // Trusting `count` could allocate a hundred times the input size on each of 200 nesting levels.
     let mut items = Vec::with_capacity(count.min(ITEMS_AT_ONCE));
     for _ in 0..count {
         items.push(decode_item(from)?);

@@ -1,4 +1,4 @@
-//! Commands to bytes.
+//! Encodes commands.
 
 use super::auth::{put_authenticate, put_change};
 use super::membership::{put_attributes, put_membership, put_refusal};
@@ -23,7 +23,7 @@ pub struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// An entry without commands, in this format (`Release::format`), with room for about `bytes`.
+    /// Starts an empty entry in the given format (`Release::format`), with a capacity of about `bytes`.
     pub fn new(format: u8, bytes: usize) -> EntryBuilder {
         let mut buffer = Vec::with_capacity(bytes + 5);
         buffer.put_u8_field(format);
@@ -31,13 +31,13 @@ impl EntryBuilder {
         EntryBuilder { bytes: buffer, count: 0 }
     }
 
-    /// Adds a command as `encode` wrote it.
+    /// Adds a command that `encode` wrote.
     pub fn push(&mut self, command: &[u8]) {
         self.bytes.put_bytes_field(command);
         self.count += 1;
     }
 
-    /// The entry's bytes.
+    /// Returns the encoded entry.
     pub fn finish(mut self) -> Bytes {
         assert!(self.count > 0, "an entry carries at least one command");
         let format = self.bytes[0];
@@ -49,8 +49,8 @@ impl EntryBuilder {
     }
 }
 
-/// One command's bytes, a slice of `out`: commands that are made together lie together, and none has an allocation of
-/// its own. What is left of `out` is for the next ones.
+/// Encodes a command and splits it off `out`. Consecutive commands reuse the remaining capacity of `out`, and
+/// so share one allocation.
 pub fn encode(out: &mut BytesMut, proposal: &Proposal) -> Bytes {
     assert!(out.is_empty(), "{} bytes of no command", out.len());
     out.reserve(64 + payload_size_hint(&proposal.command));
@@ -184,11 +184,11 @@ fn put_remaining(out: &mut BytesMut, grant: Grant, remaining_secs: Option<i64>) 
     out.put_i64_field(remaining_secs.unwrap_or(0));
 }
 
-/// An alarm, in a command as in a snapshot.
+/// Encodes an alarm, for commands and snapshots.
 pub(crate) fn put_alarm(out: &mut impl Encode, alarm: Alarm) {
     out.put_u8_field(match alarm.kind {
         AlarmKind::NoSpace => 1,
-        // An earlier release must reject a gate, and not take it for an alarm that only it has.
+        // An earlier release must reject a gate rather than mistake it for an alarm that no other member has.
         AlarmKind::Corrupt if Gate::of_alarm(alarm).is_some() => 3,
         AlarmKind::Corrupt => 2,
     });

@@ -8,8 +8,8 @@ use prost::encoding::encoded_len_varint as varint;
 /// The request ID in the header is a varint of usually 9 or 10 bytes.
 const ID_FIELD_BYTES: usize = 10;
 
-/// `None` for commands other than writes of keys. Small options are not counted, so it is never much above etcd's figure and
-/// may be slightly below.
+/// Returns `None` for commands other than key writes. Small options are not counted, so the result is never
+/// much above etcd's figure and may be slightly below.
 pub(crate) fn etcd_size(Proposal { caller, command, .. }: &Proposal) -> Option<usize> {
     let request = match command {
         Command::Put(request) => put(request),

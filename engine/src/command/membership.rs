@@ -1,4 +1,4 @@
-//! Members, as they say themselves who they are and as they are changed, to bytes and back.
+//! Encodes and decodes member attributes and membership changes.
 
 use super::LeaderRefusal;
 use crate::codec::{DecodeError, Decoder, Encode};
@@ -49,7 +49,7 @@ pub(super) fn decode_membership(from: &mut Decoder) -> Result<(MembershipChange,
     Ok((change, rules))
 }
 
-/// Why a leader did not propose one.
+/// Encodes the leader's reason for rejecting a membership change.
 pub(super) fn put_refusal(out: &mut BytesMut, refusal: LeaderRefusal) {
     out.put_u8_field(match refusal {
         LeaderRefusal::Unhealthy => 1,
@@ -65,7 +65,7 @@ pub(super) fn decode_refusal(from: &mut Decoder) -> Result<LeaderRefusal, Decode
     }
 }
 
-/// A list of URLs, of members' peers as of their clients; in a command as in a snapshot.
+/// Encodes a list of peer or client URLs, for commands and snapshots.
 pub(crate) fn put_urls(out: &mut impl Encode, urls: &[String]) {
     out.put_u32_field(u32::try_from(urls.len()).expect("a few urls"));
     for url in urls {

@@ -1,4 +1,4 @@
-//! The steps of a downgrade, to bytes and back.
+//! Encodes and decodes the steps of a downgrade.
 
 use super::DowngradeStep;
 use crate::codec::{DecodeError, Decoder, Encode};

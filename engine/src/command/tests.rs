@@ -1,5 +1,4 @@
-//! Every command survives its encoding; no cut or flipped encoding is taken for another command's bytes in a way
-//! that panics.
+//! Round-trip tests of the command encoding. Truncated or corrupted input must not cause a panic.
 
 use super::*;
 use crate::codec::Decoder;
@@ -88,7 +87,7 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-/// Every kind, with and without what may be absent.
+/// Every kind of auth command, with and without its optional fields.
 fn auth_commands() -> Vec<Command> {
     let (user, role) = (|| "alice".to_owned(), || "reader".to_owned());
     let secret = || Secret::new(Bytes::from_static(b"$2a$10$"));
@@ -116,7 +115,7 @@ fn auth_commands() -> Vec<Command> {
     commands
 }
 
-/// A caller that is nobody takes a byte.
+/// An anonymous caller takes one byte.
 #[test]
 fn every_caller_survives_its_encoding() {
     let identity = Identity { name: "alice".to_owned(), auth_revision: u64::MAX };
@@ -148,9 +147,9 @@ fn every_command_survives_its_encoding() {
     }
 }
 
-/// Room that is made too small is made again, and all that was written is copied.
+/// A size hint that is too small causes a reallocation and a copy.
 #[test]
-fn a_large_command_finds_the_room_it_needs_and_little_more() {
+fn size_hint_fits_large_commands_closely() {
     let grant = |number| Grant { lease: LeaseId(1), number };
     let large = [
         Command::Put(PutRequest { value: PutValue::Set(Bytes::from(vec![7; 10_000])), ..put("key") }),
@@ -165,9 +164,9 @@ fn a_large_command_finds_the_room_it_needs_and_little_more() {
     }
 }
 
-/// What the receiving member never sends is refused, what it may send at least is not.
+/// Decoding rejects grants that a receiving member never proposes, and accepts the boundary values.
 #[test]
-fn a_grant_has_an_id_and_a_ttl() {
+fn lease_grant_requires_id_and_ttl() {
     let grant = |id, ttl_secs| {
         let read = decode(to_bytes(&proposal(Command::LeaseGrant { id: LeaseId(id), ttl_secs })));
         read.map(|_| ()).map_err(|error| error.problem)
@@ -179,7 +178,7 @@ fn a_grant_has_an_id_and_a_ttl() {
 }
 
 #[test]
-fn an_entry_keeps_its_commands_in_order() {
+fn entry_preserves_command_order() {
     let proposals: Vec<Proposal> = commands().into_iter().map(proposal).collect();
     let mut entry = EntryBuilder::new(FORMAT_MAX, 0);
     let mut buffer = BytesMut::with_capacity(100);
@@ -191,7 +190,7 @@ fn an_entry_keeps_its_commands_in_order() {
 }
 
 #[test]
-fn a_cut_command_is_an_error_at_every_byte() {
+fn truncated_command_is_rejected() {
     for command in commands() {
         let whole = to_bytes(&proposal(command));
         for length in 0..whole.len() {
@@ -200,9 +199,9 @@ fn a_cut_command_is_an_error_at_every_byte() {
     }
 }
 
-/// A flipped bit makes another command or none: what is read has no second form.
+/// The encoding is canonical, so a flipped bit yields an error or a different command.
 #[test]
-fn a_flipped_bit_is_an_error_or_another_command() {
+fn bit_flip_yields_error_or_different_command() {
     for command in commands() {
         let whole = to_bytes(&proposal(command));
         for at in 0..whole.len() * 8 {
@@ -215,10 +214,10 @@ fn a_flipped_bit_is_an_error_or_another_command() {
     }
 }
 
-/// What is promised by a count and cannot follow is refused at the count, before room is made for any of it: the least
-/// that an item takes is known.
+/// Items have a known minimum size, so a count that exceeds the remaining input is rejected before any
+/// allocation.
 #[test]
-fn a_count_of_what_cannot_follow_is_refused_by_itself() {
+fn count_exceeding_input_is_rejected() {
     let least = to_bytes(&proposal(Command::Auth(AuthChange::Disable)));
     let mut entry = EntryBuilder::new(FORMAT_MAX, 0);
     (0..3).for_each(|_| entry.push(&least));
@@ -232,7 +231,7 @@ fn a_count_of_what_cannot_follow_is_refused_by_itself() {
     let lists = [
         ("expired leases", Command::LeaseExpire(vec![grant; 3]), 1),
         ("remaining times", Command::LeaseRemaining(vec![(grant, None); 3]), 1),
-        // A compare takes 7 bytes at least by what is reckoned, and 16 by what there is.
+        // The decoder assumes at least 7 bytes per compare, and these take 16.
         ("compares", Command::Txn(txn), 9 * 9 + 8 + 1),
     ];
     for (what, command, bytes_cut) in lists {
@@ -243,7 +242,7 @@ fn a_count_of_what_cannot_follow_is_refused_by_itself() {
 }
 
 #[test]
-fn a_txn_nested_without_end_is_refused() {
+fn too_deeply_nested_txn_is_rejected() {
     let mut txn = Txn { compares: vec![], success: vec![], failure: vec![] };
     for _ in 0..=TXN_DEPTH_MAX {
         txn = Txn { compares: vec![], success: vec![TxnOp::Txn(txn)], failure: vec![] };
@@ -252,9 +251,9 @@ fn a_txn_nested_without_end_is_refused() {
     assert_eq!(error.problem, "nested deeper than 200");
 }
 
-/// The least there can be: a count is believed where so many of these fit.
+/// The count check must accept an entry of minimum-size commands.
 #[test]
-fn an_entry_of_the_least_command_is_read() {
+fn entry_with_smallest_command_decodes() {
     let least = proposal(Command::Auth(AuthChange::Disable));
     let mut entry = EntryBuilder::new(FORMAT_MAX, 0);
     entry.push(&to_bytes(&least));
@@ -262,7 +261,7 @@ fn an_entry_of_the_least_command_is_read() {
 }
 
 #[test]
-fn a_step_of_a_downgrade_that_is_none_is_named() {
+fn invalid_downgrade_step_has_descriptive_error() {
     let mut encoded = BytesMut::new();
     release::put_downgrade(&mut encoded, DowngradeStep::Cancel);
     encoded[0] = 1;

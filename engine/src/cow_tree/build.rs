@@ -1,11 +1,11 @@
-//! A whole tree from items that come in order: each node is made once, and as full as it may be.
+//! Bulk-loads a tree from sorted items. Each node is built once and filled to capacity.
 
 use super::node::{Inner, Node, inner_max, leaf_max};
 use super::{CowTree, Item};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// A tree under way: leaves that are whole, and the last one.
+/// A tree under construction: the finished leaves, and the items of the last one.
 pub(crate) struct Builder<T: Item> {
     leaves: Vec<Part<T>>,
     items: Vec<T>,
@@ -15,7 +15,7 @@ pub(crate) struct Builder<T: Item> {
 struct Part<T: Item> {
     node: Arc<Node<T>>,
     summary: T::Summary,
-    /// What separates it from the one before; the first has none.
+    /// The separator from the previous node, or `None` for the first.
     separator: Option<T::Separator>,
 }
 
@@ -26,7 +26,7 @@ impl<T: Item> Default for Builder<T> {
 }
 
 impl<T: Item> Builder<T> {
-    /// Adds an item. Panics where its key is not above the last one's.
+    /// Adds an item. Panics unless its key is greater than the previous one.
     pub(crate) fn push(&mut self, item: T) {
         let last = self.items.last().or_else(|| self.leaves.last().map(|leaf| leaf.node.last()));
         let is_next = last.is_none_or(|last| last.compare(item.key()) == Ordering::Less);
@@ -44,7 +44,7 @@ impl<T: Item> Builder<T> {
         self.leaves.push(Part::new(Node::Leaf(items), separator));
     }
 
-    /// The tree of all that was pushed.
+    /// Returns the finished tree.
     pub(crate) fn finish(mut self) -> CowTree<T> {
         self.items.shrink_to_fit();
         self.end_leaf();

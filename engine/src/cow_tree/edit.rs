@@ -1,22 +1,23 @@
-//! Writes: shared nodes of the path are copied going down, sums and sizes are corrected going up.
+//! Tree modifications. Shared nodes are copied on the way down, and summaries and node sizes are fixed on the
+//! way up.
 
 use super::node::{Inner, Node, inner_max, insert_at, leaf_max};
 use super::search::find;
 use super::{CowTree, Item, Summary};
 use std::sync::Arc;
 
-/// What an insertion did to a node.
+/// The outcome of inserting into a node.
 enum Inserted<T: Item> {
-    /// The key was there: its item before.
+    /// The key existed. Holds the previous item.
     Replaced(T),
-    /// The node has one more.
+    /// The item was added without a split.
     Fit,
-    /// The node was full: this is its new right neighbour and what separates the two.
+    /// The node was full and was split. Holds the separator and the new right sibling.
     Split(T::Separator, Arc<Node<T>>),
 }
 
 impl<T: Item> CowTree<T> {
-    /// Puts an item in, and returns the one of the same key that it replaces.
+    /// Inserts an item, and returns the previous item with the same key, if any.
     pub(crate) fn insert(&mut self, item: T) -> Option<T> {
         let Some(root) = &mut self.root else {
             self.root = Some(Arc::new(Node::Leaf(vec![item])));
@@ -39,22 +40,23 @@ impl<T: Item> CowTree<T> {
         }
     }
 
-    /// Changes the item of `key` in place; its key must stay. `None` where there is no such item.
+    /// Modifies an item in place. `change` must not alter its key. Returns `None` if there is no such item.
     pub(crate) fn modify<R>(&mut self, key: T::Key<'_>, change: impl FnOnce(&mut T) -> R) -> Option<R> {
         let root = self.root.as_mut()?;
         modify_in(root, key, change).map(|(result, _, _)| result)
     }
 
-    /// Like `modify` for each of `keys`, but visits each node once. Panics unless the keys ascend and all exist.
+    /// Like `modify` for each of `keys`, but visits each node once. Panics unless the keys are sorted and all
+    /// exist.
     pub(crate) fn modify_each(&mut self, keys: &[T::Key<'_>], mut change: impl FnMut(&mut T)) {
         if !keys.is_empty() {
             modify_each_in(self.root.as_mut().expect("the keys exist"), keys, &mut change);
         }
     }
 
-    /// Takes the item of `key` out.
+    /// Removes and returns the item with the given key.
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Option<T> {
-        // Looked for first: a key that is not there must not copy a path.
+        // Look the key up first, so that a missing key does not copy a path.
         self.get(key)?;
         let root = self.root.as_mut()?;
         let (removed, _) = remove_from(root, key);
@@ -71,8 +73,8 @@ impl<T: Item> CowTree<T> {
     }
 }
 
-/// `last` says whether nothing in the tree lies right of this node: there a full node is left full, because keys
-/// that come in order would otherwise leave a trail of half-empty ones.
+/// `last` is whether this is the rightmost node of its level. An append to such a node does not split it in
+/// half, because ascending inserts would otherwise leave every node half empty.
 fn insert_into<T: Item>(node: &mut Arc<Node<T>>, item: T, added: T::Summary, last: bool) -> Inserted<T> {
     match Arc::make_mut(node) {
         Node::Leaf(items) => insert_into_leaf(items, item, last),
@@ -130,7 +132,7 @@ fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserte
     Inserted::Split(separator, Arc::new(Node::Leaf(right)))
 }
 
-/// Puts `child` at position `at` (never the first), splitting `inner` where it is full.
+/// Inserts `child` at position `at` (never 0), and splits `inner` if it is full.
 fn insert_child<T: Item>(
     inner: &mut Inner<T>,
     at: usize,
@@ -164,7 +166,7 @@ fn insert_child<T: Item>(
     Inserted::Split(between, Arc::new(Node::Inner(Box::new(right))))
 }
 
-/// The result, and what the changed item added to the sums before and after.
+/// Returns the result of `change`, and the item's summary before and after.
 fn modify_in<T: Item, R>(
     node: &mut Arc<Node<T>>,
     key: T::Key<'_>,
@@ -188,14 +190,14 @@ fn modify_in<T: Item, R>(
     }
 }
 
-/// Returns what the changed items added to the sums before and after.
+/// Returns the total summary of the changed items before and after.
 fn modify_each_in<T: Item>(
     node: &mut Arc<Node<T>>,
     mut keys: &[T::Key<'_>],
     change: &mut impl FnMut(&mut T),
 ) -> (T::Summary, T::Summary) {
     let (mut before, mut after) = <(T::Summary, T::Summary)>::default();
-    // Reading all items overlaps their cache misses. A single key needs only those of a binary search.
+    // Prefetch all items, so that their cache misses overlap. For a single key, a binary search reads fewer.
     if keys.len() > 1 {
         std::hint::black_box(node.summary());
     }
@@ -232,8 +234,8 @@ fn modify_each_in<T: Item>(
     (before, after)
 }
 
-/// Removes an item that is known to be there; also returns what it added to the sums. May leave `node` empty or
-/// small: its parent sees to it.
+/// Removes an item that must exist, and returns it with its summary. May leave `node` empty or underfull, in
+/// which case the parent rebalances it.
 fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summary) {
     match Arc::make_mut(node) {
         Node::Leaf(items) => {
@@ -252,8 +254,8 @@ fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summ
     }
 }
 
-/// Drops child `at` where it is empty, and joins it with a neighbour where both together are small enough to leave
-/// room: a node that is split and joined in turns would make every write expensive.
+/// Removes child `at` if it is empty, or merges it with a sibling if the result has room to spare. The spare
+/// room prevents alternating splits and merges, which would make every write expensive.
 fn tidy<T: Item>(inner: &mut Inner<T>, at: usize) {
     let size = inner.children[at].len();
     if size == 0 {

@@ -1,4 +1,4 @@
-//! Forward iteration: the path to the present leaf, and the rest of that leaf.
+//! Forward iteration. The iterator holds the path to the current leaf, and the rest of that leaf.
 
 use super::Item;
 use super::node::{Inner, Node};
@@ -40,7 +40,7 @@ impl<'a, T: Item> Iter<'a, T> {
         }
     }
 
-    /// The next item whose summary is wanted. What is under a node whose own is not is passed over without a look at it.
+    /// Returns the next item whose summary satisfies `is_wanted`, skipping subtrees whose summary does not.
     pub(crate) fn next_with(&mut self, is_wanted: impl Fn(T::Summary) -> bool) -> Option<&'a T> {
         loop {
             if let Some(item) = self.leaf.find(|item| is_wanted(item.summary())) {
@@ -62,7 +62,7 @@ impl<'a, T: Item> Iter<'a, T> {
         }
     }
 
-    /// Makes the first leaf under `node` the present one.
+    /// Moves to the first leaf under `node`.
     fn descend(&mut self, mut node: &'a Node<T>) {
         loop {
             match node {

@@ -1,8 +1,8 @@
-//! An ordered tree whose copies are free: the shape of everything that is both written and read at once.
+//! A copy-on-write B+ tree, for data that is read while it is being written.
 //!
-//! A clone of a tree is one reference count. A write changes nodes in place while nobody else holds them, and
-//! copies the path from the root to one leaf where a clone does; so a view taken before a write stays what it was,
-//! and a store that nobody looks at pays nothing for the possibility. Nodes are plain sorted vectors:
+//! Cloning a tree increments one reference count. A write modifies unshared nodes in place, and copies the
+//! shared nodes on the path from the root to its leaf. A clone therefore never changes, and a tree without
+//! clones copies nothing. Nodes are plain sorted vectors:
 //!
 //! ```text
 //!            inner   separators  [  f  |  p  ]          a child left of a separator holds only keys below it
@@ -12,12 +12,13 @@
 //!      leaf [a b d]      leaf [f k]     leaf [p q x z]
 //! ```
 //!
-//! A *summary* is a sum over items, of anything that can be added and subtracted (how many keys are live, how much
-//! would be forgotten by a compaction): the summary of everything below a key costs one walk from the root.
+//! A *summary* is a sum over items of any quantity that supports addition and subtraction, such as the number
+//! of live keys or the bytes that a compaction would discard. The summary of all items below a key takes one
+//! descent from the root.
 //!
-//! A node with many items makes reads short and copies long; 32 items and 64 children are where a put after a
-//! view costs about as much as the put itself. Depth never exceeds a handful, so that recursion, also that of
-//! dropping a tree, is bounded by it.
+//! Larger nodes make reads faster and copies slower. With 32 items and 64 children, the copy after a clone
+//! costs about as much as the put itself. The tree is only a few levels deep, which bounds all recursion,
+//! including that of dropping it.
 
 mod build;
 mod edit;
@@ -35,39 +36,39 @@ use node::Node;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// What a tree holds: something with a key. Cloning must be cheap, for the copied path does it.
+/// A keyed item of a tree. It must be cheap to clone, because copying a leaf clones its items.
 pub(crate) trait Item: Clone {
-    /// The key by which items are ordered; one item a key.
+    /// The key by which items are ordered. Keys are unique.
     type Key<'a>: Copy
     where
         Self: 'a;
-    /// What is kept in inner nodes to tell two neighbours apart.
+    /// The value that an inner node stores between two adjacent children.
     type Separator: Clone;
-    /// What items add up to.
+    /// The aggregate that the tree maintains over its items.
     type Summary: Summary;
 
-    /// For a key that is behind a pointer: returns anything that it reads there. See `search`.
+    /// Prefetches a key that is behind a pointer, by reading and returning any part of it. See `search`.
     const TOUCH: Option<fn(&Self) -> usize> = None;
-    /// The same for a separator.
+    /// Like `TOUCH`, for a separator.
     const TOUCH_SEPARATOR: Option<fn(&Self::Separator) -> usize> = None;
 
     /// This item's key.
     fn key(&self) -> Self::Key<'_>;
-    /// How this item's key compares with `key`.
+    /// Compares this item's key with `key`.
     fn compare(&self, key: Self::Key<'_>) -> Ordering;
-    /// Something above `left` and not above `right`, the shorter the better.
+    /// Returns a separator greater than `left` and at most `right`, preferably a short one.
     fn separator(left: &Self, right: &Self) -> Self::Separator;
-    /// How a separator compares with `key`.
+    /// Compares a separator with `key`.
     fn compare_separator(separator: &Self::Separator, key: Self::Key<'_>) -> Ordering;
-    /// What this item adds to the sums above it. Must depend on nothing but the item.
+    /// This item's contribution to the summaries. It must depend only on the item.
     fn summary(&self) -> Self::Summary;
 }
 
-/// A sum over items. Subtracting what was added must give back what was there.
+/// A sum over items. `subtract` must be the inverse of `add`.
 pub(crate) trait Summary: Copy + Default {
     /// Adds `other`.
     fn add(&mut self, other: Self);
-    /// Takes `other` away again.
+    /// Subtracts `other`.
     fn subtract(&mut self, other: Self);
 }
 
@@ -85,7 +86,7 @@ impl Summary for u64 {
     }
 }
 
-/// The tree. One pointer; a clone shares everything until one of the two is written.
+/// A pointer-sized tree. A clone shares all nodes until either copy is modified.
 pub(crate) struct CowTree<T: Item> {
     root: Option<Arc<Node<T>>>,
 }
@@ -103,12 +104,12 @@ impl<T: Item> Default for CowTree<T> {
 }
 
 impl<T: Item> CowTree<T> {
-    /// Whether there is no item.
+    /// Whether the tree has no items.
     pub(crate) fn is_empty(&self) -> bool {
         self.root.is_none()
     }
 
-    /// The item of `key`.
+    /// The item with the given key.
     pub(crate) fn get(&self, key: T::Key<'_>) -> Option<&T> {
         let mut node = self.root.as_deref()?;
         loop {
@@ -143,7 +144,8 @@ impl<T: Item> CowTree<T> {
 
     fn last_where(&self, key: T::Key<'_>, is_low: impl Fn(Ordering) -> bool) -> Option<&T> {
         let mut node = self.root.as_deref()?;
-        // The nearest subtree wholly below `key`: the answer where the leaf on the way to `key` has none below it.
+        // The nearest subtree entirely below `key`. It holds the result if the leaf for `key` has no matching
+        // item.
         let mut left: Option<&Node<T>> = None;
         loop {
             match node {
@@ -170,17 +172,17 @@ impl<T: Item> CowTree<T> {
         Iter::from_start(self.root.as_deref())
     }
 
-    /// The items whose keys are not below `key`, smallest first.
+    /// The items with keys at or above `key`, smallest first.
     pub(crate) fn iter_from(&self, key: T::Key<'_>) -> Iter<'_, T> {
         Iter::from_key(self.root.as_deref(), key)
     }
 
-    /// What all items add up to.
+    /// The summary of all items.
     pub(crate) fn summary(&self) -> T::Summary {
         self.root.as_deref().map(Node::summary).unwrap_or_default()
     }
 
-    /// What the items below `key` add up to.
+    /// The summary of the items below `key`.
     pub(crate) fn summary_before(&self, key: T::Key<'_>) -> T::Summary {
         let mut sum = T::Summary::default();
         let Some(mut node) = self.root.as_deref() else { return sum };

@@ -1,36 +1,36 @@
-//! The two kinds of node, and what can be said of one without its parent.
+//! Leaf and inner nodes, and the operations on a single node.
 
 use super::search::partition_point;
 use super::{Item, Summary};
 use std::sync::Arc;
 
-/// Most items of a leaf.
+/// The maximum number of items in a leaf.
 pub(super) fn leaf_max() -> usize {
     tunable!(TreeLeafItems, 32)
 }
 
-/// Most children of an inner node.
+/// The maximum number of children of an inner node.
 pub(super) fn inner_max() -> usize {
     tunable!(TreeInnerChildren, 64)
 }
 
-/// A node: never empty.
+/// A node, which is never empty.
 #[derive(Clone)]
 pub(super) enum Node<T: Item> {
     /// Items, in key order.
     Leaf(Vec<T>),
-    /// Children, in key order. Boxed: leaves, which are most nodes, stay small.
+    /// Children, in key order. Boxed to keep leaves small, because most nodes are leaves.
     Inner(Box<Inner<T>>),
 }
 
-/// Children and what stands between them.
+/// The children of an inner node, with their separators and summaries.
 #[derive(Clone)]
 pub(super) struct Inner<T: Item> {
     /// `separators[i]` is above every key under `children[i]` and not above any under `children[i + 1]`.
     pub(super) separators: Vec<T::Separator>,
-    /// One more than separators.
+    /// Has one more element than `separators`.
     pub(super) children: Vec<Arc<Node<T>>>,
-    /// What the items under each child add up to.
+    /// The summary of each child's subtree.
     pub(super) summaries: Vec<T::Summary>,
 }
 
@@ -44,7 +44,7 @@ impl<T: Item> Inner<T> {
 }
 
 impl<T: Item> Node<T> {
-    /// How many items or children.
+    /// The number of items or children.
     pub(super) fn len(&self) -> usize {
         match self {
             Node::Leaf(items) => items.len(),
@@ -52,7 +52,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// How many there may be.
+    /// The maximum number of items or children.
     pub(super) fn capacity(&self) -> usize {
         match self {
             Node::Leaf(_) => leaf_max(),
@@ -60,7 +60,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// What the items under this node add up to.
+    /// The summary of this subtree.
     pub(super) fn summary(&self) -> T::Summary {
         let mut sum = T::Summary::default();
         match self {
@@ -82,8 +82,8 @@ impl<T: Item> Node<T> {
     }
 }
 
-/// Inserts into one of a node's vectors without ever reserving more than a full node needs: `Vec` alone would
-/// double a copied vector past it.
+/// Inserts into one of a node's vectors without reserving more than a full node needs. `Vec::insert` would
+/// double the capacity of a cloned vector beyond that.
 pub(super) fn insert_at<E>(elements: &mut Vec<E>, at: usize, element: E, max: usize) {
     let length = elements.len();
     assert!(length < max, "a node of {length} is full at {max}");

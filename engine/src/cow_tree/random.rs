@@ -1,6 +1,6 @@
-//! Numbers for tests that repeat.
+//! A deterministic random number generator for tests.
 
-/// xorshift64*: the same numbers on every machine.
+/// xorshift64*, which yields the same sequence on every machine.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {

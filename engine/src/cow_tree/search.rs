@@ -1,7 +1,7 @@
 //! Searches a node whose keys are behind pointers.
 //!
-//! In a large tree, each step of a binary search waits for a cache miss. This search reads a few keys before it compares any,
-//! so that their misses overlap, and waits only twice.
+//! In a large tree, each step of a binary search waits for a cache miss. This search reads a few keys before
+//! it compares any, so that their misses overlap, and waits only twice.
 
 use super::Item;
 use std::cmp::Ordering;
@@ -26,7 +26,7 @@ pub(super) fn partition_point<E>(
     start + rest.partition_point(is_before)
 }
 
-/// The number of items whose comparison with `key` is low.
+/// The number of items whose comparison with `key` satisfies `is_low`.
 pub(super) fn count_low<T: Item>(items: &[T], key: T::Key<'_>, is_low: impl Fn(Ordering) -> bool) -> usize {
     partition_point(items, T::TOUCH, |item| is_low(item.compare(key)))
 }

@@ -1,4 +1,4 @@
-//! The tree against the standard library's, on pseudo-random edits; and clones that must not notice them.
+//! Compares the tree with `BTreeMap` under pseudo-random edits, and checks that clones are unaffected.
 
 use super::node::{Node, inner_max, leaf_max};
 use super::random::Random;
@@ -26,7 +26,7 @@ impl Item for Entry {
         self.key.cmp(&key)
     }
     fn separator(left: &Entry, right: &Entry) -> i64 {
-        // Anything between will do; the middle finds code that takes separators for keys.
+        // Any value in between is valid. The midpoint catches code that mistakes separators for keys.
         left.key + (right.key - left.key + 1) / 2
     }
     fn compare_separator(separator: &i64, key: i64) -> Ordering {
@@ -39,7 +39,7 @@ impl Item for Entry {
 
 type Model = BTreeMap<i64, u64>;
 
-/// Everything a tree can be asked, against the model; and that its nodes are as they must be.
+/// Checks every query against the model, and the structural invariants of the nodes.
 fn assert_same(tree: &CowTree<Entry>, model: &Model, random: &mut Random, bound: i64) {
     let items: Vec<(i64, u64)> = tree.iter().map(|entry| (entry.key, entry.weight)).collect();
     assert_eq!(items, model.iter().map(|(key, weight)| (*key, *weight)).collect::<Vec<_>>());
@@ -73,7 +73,7 @@ fn assert_same(tree: &CowTree<Entry>, model: &Model, random: &mut Random, bound:
     }
 }
 
-/// Sizes, order, separators and summaries of a node; returns its height.
+/// Checks the sizes, order, separators and summaries of a subtree. Returns its height.
 fn check_node(node: &Node<Entry>, from: i64, to: i64) -> usize {
     match node {
         Node::Leaf(items) => {
@@ -104,7 +104,7 @@ fn check_node(node: &Node<Entry>, from: i64, to: i64) -> usize {
     }
 }
 
-/// Random edits of one tree; clones taken on the way are compared with what they were at the end.
+/// Edits a tree at random, and checks at the end that the clones taken along the way are unchanged.
 fn edit_at_random(seed: u64, bound: i64, edits: usize, removals_in_ten: u64) {
     let mut random = Random(seed);
     let (mut tree, mut model) = (CowTree::<Entry>::default(), Model::new());
@@ -143,7 +143,7 @@ fn edit_at_random(seed: u64, bound: i64, edits: usize, removals_in_ten: u64) {
 }
 
 #[test]
-fn random_edits_agree_with_the_standard_tree_and_clones_stay_what_they_were() {
+fn random_edits_match_btreemap_and_preserve_clones() {
     edit_at_random(1, 40, 2_000, 5);
     edit_at_random(2, 5_000, 20_000, 3);
     edit_at_random(3, 5_000, 20_000, 6);
@@ -183,7 +183,7 @@ fn ordered_inserts_fill_their_nodes_and_ordered_removals_empty_the_tree() {
 }
 
 #[test]
-fn a_tree_of_ordered_items_is_like_one_that_they_were_put_into() {
+fn bulk_loaded_tree_matches_model() {
     let mut random = Random(6);
     for count in [0, 1, 31, 32, 33, 64, 2_047, 2_048, 2_049, 10_000, 140_000] {
         let entries = (0..count).map(|key| Entry { key: key * 2, weight: key as u64 % 3 });
@@ -204,13 +204,13 @@ fn a_tree_of_ordered_items_is_like_one_that_they_were_put_into() {
 
 #[test]
 #[should_panic(expected = "in the order of their keys")]
-fn a_tree_is_not_built_from_a_key_twice() {
+fn builder_panics_on_duplicate_key() {
     let mut builder = Builder::default();
     (0..33).for_each(|at| builder.push(Entry { key: at.min(31), weight: 1 }));
 }
 
 #[test]
-fn a_write_shares_all_nodes_but_one_path_with_a_clone() {
+fn write_after_clone_copies_one_path() {
     let mut tree = CowTree::<Entry>::default();
     (0..10_000).for_each(|key| {
         tree.insert(Entry { key, weight: 1 });
@@ -235,7 +235,7 @@ fn a_write_shares_all_nodes_but_one_path_with_a_clone() {
 }
 
 #[test]
-fn nodes_without_anything_wanted_are_passed_over() {
+fn next_with_skips_unmatched_subtrees() {
     let mut tree = CowTree::<Entry>::default();
     for key in 0..20_000 {
         tree.insert(Entry { key, weight: u64::from(key % 3_000 == 7) });
@@ -251,9 +251,9 @@ fn nodes_without_anything_wanted_are_passed_over() {
     assert!(looks.get() < 2_000, "{} looks at items and nodes", looks.get());
 }
 
-/// Whatever is left of a large tree is in few nodes: a million keys that are deleted leave no memory behind.
+/// Removals must merge nodes, so that deleting many keys frees their memory.
 #[test]
-fn a_tree_that_has_shrunk_has_few_leaves() {
+fn removals_merge_leaves() {
     let mut tree = CowTree::<Entry>::default();
     for key in 0..20_000 {
         tree.insert(Entry { key, weight: 1 });

@@ -1,5 +1,5 @@
-//! The keys attached to each lease, in copy-on-write trees: cloning the table, counting a lease's keys and detaching
-//! all of them take no time in proportion to the number of keys.
+//! The keys attached to each lease, in copy-on-write trees: cloning the table, counting a lease's keys and
+//! detaching all of them take no time in proportion to the number of keys.
 
 use crate::cow_tree::{CowTree, Item};
 use crate::ids::LeaseId;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::fmt;
 
-/// The memory of an attached key besides its bytes, and of a lease's tree besides its keys.
+/// The memory overhead per attached key, and per lease's tree.
 const KEY_BYTES: u64 = 96;
 const TREE_BYTES: u64 = 224;
 
@@ -75,7 +75,7 @@ struct Entry {
 impl Item for Entry {
     type Key<'a> = LeaseId;
     type Separator = LeaseId;
-    /// Their memory in bytes.
+    /// The memory usage in bytes.
     type Summary = u64;
 
     fn key(&self) -> LeaseId {

@@ -1,20 +1,24 @@
-//! The leader's half of leases: when each is due, and when what is left of it should be recorded.
+//! The leader-only state of leases: when each expires, and when its remaining TTL should be checkpointed.
 //!
-//! Two queues by time, one for ends and one for checkpoints, each holding every lease once. They are lazy: a renewal
-//! only notes the new times, the queue keeps the old, earlier one; when that comes, the lease is filed again under
-//! what is true by then. So a renewal touches one map entry, and a lease moves in a queue about twice per TTL
-//! however often its client renews. `next_at` may for the same reason be earlier than anything that happens.
+//! There are two queues ordered by time, one for expiries and one for checkpoints, each holding a lease at
+//! most once. They are updated lazily. A renewal only stores the new times, and the queue keeps the earlier
+//! one. When that time is reached, the lease is requeued under its current time. A renewal therefore touches
+//! one map entry, and a lease is requeued about twice per TTL however often it is renewed. For the same
+//! reason, `next_at` may be earlier than the next real event.
 //!
-//! # When what is left is recorded
+//! # Checkpoint schedule
 //!
-//! * Granted or renewed by this leader: once its holder is late, because a renewal after a checkpoint must wait for the disk.
-//!   The holder is late when a quarter of the TTL is left, or half of the least that was left at any of its renewals.
-//! * Not renewed since this leader was elected: after five election timeouts. A cluster whose leaders last at
-//!   least that long makes progress towards the end of every abandoned lease. (At least an election timeout and a
-//!   second: less would, with the extra election timeout and rounding, record no less than what was there.)
-//! * After the first time, every eighth of the TTL, and not more than once a second.
+//! - If this leader granted or renewed the lease, the first checkpoint waits until the holder is late,
+//!   because a renewal after a checkpoint must wait for the disk. The holder is late when the time left falls
+//!   to a quarter of the TTL, or to half of the least time left at any of its renewals, whichever is less.
+//! - If the lease was not renewed since this leader's election, the first checkpoint is after five election
+//!   timeouts. Abandoned leases therefore approach expiry as long as leaders last that long. The delay is at
+//!   least an election timeout plus a second. Otherwise the added election timeout and the rounding would
+//!   keep the recorded TTL from decreasing.
+//! - Later checkpoints follow every eighth of the TTL, but at most once a second.
 //!
-//! What is left is rounded up to whole seconds and so is at least 1: rounding never ends a lease early.
+//! The remaining TTL is rounded up to whole seconds, so it is at least 1 and rounding never expires a lease
+//! early.
 
 use super::Lessor;
 use crate::ids::Grant;
@@ -22,19 +26,20 @@ use crate::request::LeaseId;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An end that was refused (the CORRUPT alarm is raised) is proposed again after this long (etcd's interval).
+/// The delay before a rejected expiry (during a CORRUPT alarm) is proposed again. It matches etcd's interval.
 const RETRY_AFTER_MS: u64 = 3_000;
 /// How soon a due lease whose keepalive is waiting is checked again.
 const POSTPONE_MS: u64 = 100;
 
-/// When leases are due. Empty and inert on a member that does not lead.
+/// The deadlines of all leases. Empty and inactive unless this member is the leader.
 #[derive(Debug, Default)]
 pub struct Deadlines {
     is_leading: bool,
     leases: BTreeMap<LeaseId, Deadline>,
-    /// By `Deadline::end_filed_at`.
+    /// The expiry queue, keyed by `Deadline::end_filed_at`.
     ends: BTreeSet<(Time, LeaseId)>,
-    /// By `Deadline::checkpoint_filed_at`; leases with no checkpoint before their end are not in it.
+    /// The checkpoint queue, keyed by `Deadline::checkpoint_filed_at`. It omits leases that expire before
+    /// their next checkpoint.
     checkpoints: BTreeSet<(Time, LeaseId)>,
 }
 
@@ -42,35 +47,37 @@ pub struct Deadlines {
 struct Deadline {
     grant: Grant,
     ttl_ms: u64,
-    /// The lease ends here unless it is renewed.
+    /// When the lease expires unless it is renewed.
     end_at: Time,
-    /// Invariant: not after `end_at`, unless the lease is expiring; `None` only while its end is
-    /// proposed and not applied.
+    /// The lease's key in `ends`. Invariant: it is not after `end_at` unless the lease is expiring, and it is
+    /// `None` only while the expiry is proposed but not applied.
     end_filed_at: Option<Time>,
-    /// The holder is late when this much is left.
+    /// The holder is late when this much time is left.
     late_ms: u64,
-    /// What is left should be recorded here.
+    /// When the next checkpoint is due.
     checkpoint_at: Time,
-    /// Invariant: not after `checkpoint_at`.
+    /// The lease's key in `checkpoints`. Invariant: it is not after `checkpoint_at`.
     checkpoint_filed_at: Option<Time>,
-    /// Its end was handed out: it is beyond renewal.
+    /// Whether `take_due` has returned the lease, after which it cannot be renewed.
     is_expiring: bool,
-    /// A remaining TTL is replicated, or was handed out to be.
+    /// Whether a remaining TTL has been replicated, or returned by `take_checkpoints`.
     is_recorded: bool,
-    /// It was proposed to forget the remaining TTL. A checkpoint would come after that in the log and undo it.
+    /// Whether clearing the remaining TTL was proposed. A checkpoint would follow that in the log and undo
+    /// it.
     is_clearing: bool,
-    /// The standby has kept it beyond its TTL.
+    /// Whether the standby has extended the lease beyond its TTL.
     is_held: bool,
 }
 
 impl Deadlines {
-    /// Nothing is due: this member does not lead.
+    /// Creates the empty state of a member that is not the leader.
     pub fn new() -> Deadlines {
         Deadlines::default()
     }
 
-    /// This member leads, and has applied all that earlier leaders committed. Every lease starts from what is
-    /// replicated as left of it, and an election timeout, in which nobody could have renewed it.
+    /// Starts tracking deadlines, once this member is the leader and has applied all entries that earlier
+    /// leaders committed. Each lease gets its replicated remaining TTL plus an election timeout, during which
+    /// it could not have been renewed.
     pub fn promote(&mut self, now: Time, election_timeout_ms: u64, lessor: &Lessor) {
         let first_checkpoint_ms = (5 * election_timeout_ms).max(election_timeout_ms + 1_000);
         let leases: Vec<(LeaseId, Deadline)> = lessor
@@ -100,7 +107,7 @@ impl Deadlines {
         *self = Deadlines::default();
     }
 
-    /// A grant was applied.
+    /// Sets the deadline of a lease whose grant was applied.
     pub fn granted(&mut self, grant: Grant, ttl_secs: i64, now: Time) {
         if !self.is_leading {
             return;
@@ -113,13 +120,13 @@ impl Deadlines {
         assert!(before.is_none(), "lease {} granted while it has the deadline {before:?}", id.0);
     }
 
-    /// The number of leases whose end is proposed and not applied.
+    /// The number of leases whose expiry is proposed but not applied.
     pub(crate) fn ending(&self) -> usize {
         self.leases.len() - self.ends.len()
     }
 
-    /// A keepalive went through: leadership is confirmed and nothing is recorded any more. False where that comes
-    /// too late (the lease is gone or expiring): the client is told TTL 0.
+    /// Renews a lease, after leadership was confirmed and any remaining TTL was cleared. Returns false if the
+    /// lease no longer exists or is expiring, in which case the client gets TTL 0.
     pub fn renewed(&mut self, id: LeaseId, ttl_secs: i64, now: Time) -> bool {
         let Some(deadline) = self.leases.get_mut(&id) else { return false };
         if deadline.is_expiring {
@@ -128,7 +135,7 @@ impl Deadlines {
         let ttl_ms = ms(ttl_secs);
         deadline.ttl_ms = ttl_ms;
         deadline.late_ms = deadline.late_ms.min(deadline.end_at.ms_since(now) / 2);
-        // A deadline never comes closer: a lease just taken over has an election timeout more than its TTL.
+        // Never shorten a deadline. After a leader change it can exceed the TTL by an election timeout.
         deadline.end_at = deadline.end_at.max(now.plus_ms(ttl_ms));
         deadline.checkpoint_at = now.plus_ms(ttl_ms.saturating_sub(deadline.late_ms));
         deadline.is_recorded = false;
@@ -137,7 +144,7 @@ impl Deadlines {
         true
     }
 
-    /// The lease's end was applied.
+    /// Removes the deadline of a lease whose revocation was applied.
     pub fn removed(&mut self, id: LeaseId) {
         let Some(deadline) = self.leases.remove(&id) else { return };
         match deadline.end_filed_at {
@@ -152,8 +159,8 @@ impl Deadlines {
         }
     }
 
-    /// Leases to revoke, the longest overdue first. Each is expiring from now on, and handed out once: what a leader
-    /// proposes is applied, or it leads no more.
+    /// Returns the leases to revoke, the most overdue first, and marks them as expiring. Each is returned
+    /// once, because a leader's proposal is applied unless it loses leadership.
     pub fn take_due(&mut self, now: Time, max: usize) -> Vec<Grant> {
         self.take_due_unless(now, max, |_| false)
     }
@@ -176,7 +183,8 @@ impl Deadlines {
                 deadline.end_at = now.plus_ms(POSTPONE_MS);
             }
             if deadline.end_at > at {
-                // Renewed since it was filed. It may be due all the same, after others that ended before it.
+                // Renewed since it was queued. It may still be due, but must follow the leases that expired
+                // earlier.
                 deadline.end_filed_at = Some(deadline.end_at);
                 self.ends.insert((deadline.end_at, id));
             } else {
@@ -188,7 +196,7 @@ impl Deadlines {
         due
     }
 
-    /// Gives the due leases that the standby holds another TTL.
+    /// Extends the due leases that the standby holds by another TTL.
     pub(crate) fn hold_due(&mut self, now: Time, holds: impl Fn(LeaseId) -> bool) {
         for (_, id) in self.ends.iter().take_while(|(at, _)| *at <= now).filter(|(_, id)| holds(*id)) {
             let deadline = self.leases.get_mut(id).expect("a filed lease has a deadline");
@@ -199,7 +207,7 @@ impl Deadlines {
         }
     }
 
-    /// A lease that was held beyond its TTL gets a full one, in which its holder can renew it.
+    /// Gives a lease that was held beyond its TTL a full TTL, in which its holder can renew it.
     pub(crate) fn release(&mut self, id: LeaseId, now: Time) {
         let Some(deadline) = self.leases.get_mut(&id).filter(|deadline| deadline.is_held) else { return };
         (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), false);
@@ -207,7 +215,7 @@ impl Deadlines {
         self.file_checkpoint(id);
     }
 
-    /// The end of this lease was refused when it was applied: it is due again a little later.
+    /// Schedules a retry for a lease whose expiry was rejected at apply.
     pub fn refused(&mut self, grant: Grant, now: Time) {
         if let Some(deadline) = self.leases.get_mut(&grant.lease)
             && deadline.grant == grant
@@ -219,8 +227,8 @@ impl Deadlines {
         }
     }
 
-    /// Which remaining TTLs should be replicated now, in seconds. They count as recorded from here on, whether or
-    /// not that is applied.
+    /// Returns the remaining TTLs to replicate now, in seconds. They count as recorded from then on, whether
+    /// or not the checkpoint is applied.
     pub fn take_checkpoints(&mut self, now: Time, max: usize) -> Vec<(Grant, i64)> {
         let mut taken = Vec::new();
         while taken.len() < max {
@@ -229,13 +237,14 @@ impl Deadlines {
             let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
             deadline.checkpoint_filed_at = None;
             if deadline.is_expiring || deadline.end_at <= now {
-                // This member slept past both. Filed again, the checkpoint would be due again at once, for ever.
+                // The expiry is due too. Requeuing the checkpoint would make it due again immediately, and
+                // loop forever.
                 continue;
             }
             if deadline.checkpoint_at <= now {
                 if !deadline.is_clearing {
                     let left_secs = deadline.end_at.ms_since(now).div_ceil(1000).cast_signed();
-                    // The election timeout that a takeover adds is not part of the TTL.
+                    // The election timeout that a new leader adds is not part of the TTL.
                     let ttl_secs = (deadline.ttl_ms / 1000).cast_signed();
                     taken.push((deadline.grant, left_secs.min(ttl_secs)));
                     deadline.is_recorded = true;
@@ -247,30 +256,33 @@ impl Deadlines {
         taken
     }
 
-    /// Whether a remaining TTL must be cleared through the log before a keepalive of this lease is answered.
+    /// Whether a remaining TTL must be cleared through the log before responding to a keepalive of this
+    /// lease.
     pub fn needs_clearing(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|deadline| deadline.is_recorded)
     }
 
-    /// It was proposed to clear the remaining TTL. Until the lease is renewed, nothing more is recorded of it.
+    /// Notes that clearing the remaining TTL was proposed. Suspends the lease's checkpoints until it is
+    /// renewed.
     pub fn clearing(&mut self, id: LeaseId) {
         if let Some(deadline) = self.leases.get_mut(&id) {
             deadline.is_clearing = true;
         }
     }
 
-    /// Whether the lease's end was handed out: it can no longer be renewed.
+    /// Whether `take_due` has returned the lease, after which it cannot be renewed.
     pub fn is_expiring(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|deadline| deadline.is_expiring)
     }
 
-    /// Milliseconds until the lease ends; 0 where it is due or expiring, `None` where it has no deadline here.
+    /// The milliseconds until the lease expires. Returns 0 if it is due or expiring, and `None` if it has no
+    /// deadline on this member.
     pub fn remaining_ms(&self, id: LeaseId, now: Time) -> Option<u64> {
         let deadline = self.leases.get(&id)?;
         Some(if deadline.is_expiring { 0 } else { deadline.end_at.ms_since(now) })
     }
 
-    /// Every lease, the soonest to end first, by id where they end together.
+    /// All leases, ordered by expiry time and then by ID.
     pub fn soonest_first(&self) -> Vec<LeaseId> {
         let mut ends: Vec<(Time, LeaseId)> =
             self.leases.iter().map(|(id, deadline)| (deadline.end_at, *id)).collect();
@@ -278,14 +290,15 @@ impl Deadlines {
         ends.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// When `take_due` or `take_checkpoints` may next have something; not later than they have.
+    /// A lower bound on the time at which `take_due` or `take_checkpoints` next returns something.
     pub fn next_at(&self) -> Option<Time> {
         let end = self.ends.first().map(|(at, _)| *at);
         let checkpoint = self.checkpoints.first().map(|(at, _)| *at);
         end.into_iter().chain(checkpoint).min()
     }
 
-    /// Files a lease for its next checkpoint, unless it is filed for an earlier moment or ends before that.
+    /// Queues a lease for its next checkpoint, unless it is already queued for an earlier time or expires
+    /// first.
     fn file_checkpoint(&mut self, id: LeaseId) {
         let deadline = self.leases.get_mut(&id).expect("the caller has it");
         let is_filed = deadline.checkpoint_filed_at.is_some_and(|at| at <= deadline.checkpoint_at);
@@ -318,7 +331,7 @@ impl Deadline {
     }
 }
 
-/// Seconds of a TTL, which is positive, as milliseconds.
+/// Converts a TTL, which must be positive, from seconds to milliseconds.
 fn ms(ttl_secs: i64) -> u64 {
     u64::try_from(ttl_secs).expect("a TTL is positive").saturating_mul(1000)
 }

@@ -1,39 +1,39 @@
-//! One lease as it was granted, and what cannot be one.
+//! The replicated record of a lease, and its validation.
 
 use crate::ids::Grant;
 use crate::request::LeaseId;
 use twox_hash::XxHash3_128;
 
-/// One lease, as every member knows it.
+/// The replicated state of one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
-    /// `Grant::number`: tells it from other leases that had its id before or have it later.
+    /// Its `Grant::number`, which distinguishes it from earlier and later leases with the same ID.
     pub grant_number: u64,
     /// Its TTL in seconds, fixed at its grant.
     pub granted_ttl_secs: i64,
-    /// What a leader last recorded as left, in seconds; `None` means the full TTL.
+    /// The last checkpointed remaining TTL in seconds. `None` means the full TTL.
     pub remaining_ttl_secs: Option<i64>,
 }
 
 impl Lease {
-    /// Stands for the end of a lease in a list of changes. No grant has number 0.
+    /// Marks a removed lease in a list of changes. No real grant has number 0.
     pub(crate) fn removal(id: LeaseId) -> Lease {
         Lease { id, grant_number: 0, granted_ttl_secs: 0, remaining_ttl_secs: None }
     }
 
-    /// What a command that means this lease and no later one of its id says.
+    /// Identifies this lease in a command, as distinct from later leases with the same ID.
     pub fn grant(&self) -> Grant {
         Grant { lease: self.id, number: self.grant_number }
     }
 
-    /// What a new leader starts from, in seconds.
+    /// The TTL that a new leader starts from, in seconds.
     pub fn ttl_left_secs(&self) -> i64 {
         self.remaining_ttl_secs.unwrap_or(self.granted_ttl_secs)
     }
 
-    /// This lease's share of `Lessor::hash`. A remaining TTL is never negative, so −1 can stand for none.
+    /// This lease's contribution to `Lessor::hash`. A remaining TTL is never negative, so -1 encodes `None`.
     pub(super) fn hash(&self) -> u128 {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&self.id.0.to_le_bytes());
@@ -44,43 +44,43 @@ impl Lease {
     }
 }
 
-/// Leases that no run of commands can have produced: a snapshot says so, and is not to be trusted.
+/// The error for a snapshot with leases that no sequence of commands can produce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLeases {
-    /// Leases are written in ascending order of id, each once.
+    /// The leases are not in strictly ascending order of ID.
     #[error("leases are out of order: lease {} follows lease {}", id.0, after.0)]
     OutOfOrder {
-        /// The lease that stands in the wrong place.
+        /// The lease that is out of order.
         id: LeaseId,
-        /// The one before it.
+        /// The preceding lease.
         after: LeaseId,
     },
-    /// 0 means "choose one" and is never granted.
+    /// A lease has ID 0, which requests an automatic ID and is never granted.
     #[error("invalid lease ID 0")]
     ZeroId,
-    /// Grants are numbered from 1, and no lease comes from a grant that was never made.
+    /// A grant number is not between 1 and the grant count.
     #[error("lease {} has invalid grant number {number}: the grant count is {grants}", id.0)]
     Number {
         /// The lease.
         id: LeaseId,
-        /// Its grant.
+        /// Its grant number.
         number: u64,
-        /// All grants of the cluster.
+        /// The cluster's total number of grants.
         grants: u64,
     },
-    /// A TTL is at least a second, and what is left of it between a second and all of it.
+    /// The TTL is below one second, or the remaining TTL is not between one second and the TTL.
     #[error("lease {} has an invalid TTL: {granted_ttl_secs} s granted, {remaining_ttl_secs:?} s remaining", id.0)]
     Ttl {
         /// The lease.
         id: LeaseId,
         /// Its TTL.
         granted_ttl_secs: i64,
-        /// What it says is left.
+        /// Its remaining TTL.
         remaining_ttl_secs: Option<i64>,
     },
 }
 
-/// Whether this lease can follow upon the one before it, out of so many grants.
+/// Validates a lease against the preceding lease's ID and the total number of grants.
 pub(super) fn check(lease: &Lease, after: Option<LeaseId>, grants: u64) -> Result<(), BadLeases> {
     let Lease { id, grant_number: number, granted_ttl_secs, remaining_ttl_secs } = *lease;
     if id.0 == 0 {

@@ -1,11 +1,12 @@
-//! The replicated half of leases: what was granted, and which keys are attached.
+//! The replicated state of leases: the grants and their attached keys.
 //!
-//! Leases are sorted by id, in chunks of a few hundred behind reference counts, so that a view for a snapshot in the
-//! background is one pointer. The first change after a view copies the list of chunks (2,000 pointers for a million
-//! leases: some tens of microseconds) and then each chunk it touches, once. A lease without keys costs about 60 bytes.
+//! Leases are sorted by ID and stored in reference-counted chunks of a few hundred, so a view for a
+//! background snapshot costs one pointer. After a view is taken, the first change copies the list of chunks
+//! (2,000 pointers for a million leases, which takes tens of microseconds), and each chunk is copied on its
+//! first change. A lease without keys costs about 60 bytes.
 //!
-//! The attached keys are no state of their own: they are the live records' lease fields, indexed by lease. So they are
-//! neither in the view nor in the hash; whoever loads a snapshot attaches them again from the records.
+//! The attached keys are derived state, an index of the live records' lease fields. They are therefore in
+//! neither the view nor the hash, and are rebuilt from the records when a snapshot is loaded.
 
 use super::attachments::{Attachments, LeaseKeys};
 use super::granted::{BadLeases, Lease, check};
@@ -16,27 +17,27 @@ use itertools::{EitherOrBoth, Itertools};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A chunk splits in two above this. 512 leases are 20 KiB: copied in a few microseconds.
+/// A chunk splits in two above this size. 512 leases take 20 KiB, which is copied in a few microseconds.
 fn chunk_leases_max() -> usize {
     tunable!(ChunkLeases, 512)
 }
 
 type Chunk = Vec<Lease>;
-/// Chunks by the id they begin at. A chunk is never empty; its first id may be above the one it is filed under.
+/// Chunks keyed by a lower bound on their IDs. A chunk is never empty, and its first ID may be above its key.
 type Chunks = BTreeMap<LeaseId, Arc<Chunk>>;
 
-/// All leases and their keys. Changed by `apply` alone.
+/// All leases and their keys. Only `apply` changes it.
 #[derive(Clone, Debug, Default)]
 pub struct Lessor {
     chunks: Arc<Chunks>,
     len: usize,
-    /// How many there ever were: the number of the last grant.
+    /// The total number of grants, which is also the number of the last one.
     grants: u64,
     hash: u128,
     attached: Attachments,
 }
 
-/// The leases at one moment. A clone is a pointer.
+/// An immutable snapshot of the leases. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseView {
     chunks: Arc<Chunks>,
@@ -50,7 +51,7 @@ impl LeaseView {
         self.chunks.values().flat_map(|chunk| chunk.iter())
     }
 
-    /// Those with an id above this one: a writer that works in pieces goes on after the last one it wrote.
+    /// The leases with an ID above `id`, or all leases for `None`. Use it to resume an iteration.
     pub fn iter_after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         let is_after = move |lease: &&Lease| id.is_none_or(|id| lease.id > id);
         let chunk = id.and_then(|id| self.chunks.range(..=id).next_back()).map(|(first, _)| *first);
@@ -58,7 +59,8 @@ impl LeaseView {
         chunks.flat_map(|(_, chunk)| chunk.iter()).filter(is_after)
     }
 
-    /// What turns `older` into this view, in order of ID: new and changed leases, and a `Lease::removal` for the others.
+    /// The difference from `older`, in order of ID: new and changed leases, and a `Lease::removal` for each
+    /// removed one.
     pub(crate) fn changes_since(&self, older: &LeaseView) -> Vec<Lease> {
         let pairs = self.unshared(older).merge_join_by(older.unshared(self), |new, old| new.id.cmp(&old.id));
         let change = |pair: EitherOrBoth<&Lease>| match pair {
@@ -69,7 +71,7 @@ impl LeaseView {
         pairs.filter_map(change).collect()
     }
 
-    /// The leases of the chunks that `other` does not have.
+    /// The leases in the chunks that are not shared with `other`.
     fn unshared<'a>(&'a self, other: &'a LeaseView) -> impl Iterator<Item = &'a Lease> {
         let is_shared =
             |first, chunk| other.chunks.get(first).is_some_and(|theirs| Arc::ptr_eq(chunk, theirs));
@@ -79,17 +81,17 @@ impl LeaseView {
             .flat_map(|(_, chunk)| chunk.iter())
     }
 
-    /// How many grants there ever were.
+    /// The total number of grants ever made.
     pub fn grants(&self) -> u64 {
         self.grants
     }
 
-    /// How many there are.
+    /// The number of leases.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether there are no leases.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -102,7 +104,8 @@ impl PartialEq for LeaseView {
 }
 
 impl Lessor {
-    /// The leases of a snapshot, in ascending order of id, out of so many grants. The caller attaches the keys.
+    /// Builds a lessor from a snapshot's grant count and its leases, in ascending order of ID. The caller
+    /// attaches the keys.
     pub fn from_leases(grants: u64, leases: impl IntoIterator<Item = Lease>) -> Result<Lessor, BadLeases> {
         let mut chunks = Chunks::new();
         let mut chunk = Chunk::new();
@@ -123,8 +126,8 @@ impl Lessor {
         Ok(Lessor { chunks: Arc::new(chunks), len, grants, hash, attached: Attachments::default() })
     }
 
-    /// Creates a lease. Fails with `LeaseExists` where the id is taken. The receiving member chose an id in place
-    /// of 0 and raised the TTL before it proposed, and refused what is too large.
+    /// Creates a lease. Fails with `LeaseExists` if the ID is taken. Before proposing, the receiving member
+    /// has replaced ID 0, raised a TTL that is too small, and rejected one that is too large.
     pub fn grant(&mut self, id: LeaseId, ttl_secs: i64) -> Result<Grant, RequestError> {
         assert!(id.0 != 0 && ttl_secs > 0, "granting lease {} with a TTL of {ttl_secs} s", id.0);
         if self.contains(id) {
@@ -137,8 +140,8 @@ impl Lessor {
         Ok(lease.grant())
     }
 
-    /// Ends a lease and detaches its keys, which are returned in order: the caller deletes them, in one revision.
-    /// Fails with `LeaseNotFound`.
+    /// Removes a lease, and returns its keys in order. The caller deletes them in one revision. Fails with
+    /// `LeaseNotFound`.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, RequestError> {
         Ok(self.end(id)?.iter_from(&[]).cloned().collect())
     }
@@ -152,33 +155,33 @@ impl Lessor {
         Ok(self.attached.take(id))
     }
 
-    /// The lease of this id.
+    /// The lease with this ID.
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
         let (_, chunk) = self.chunks.range(..=id).next_back()?;
         let position = chunk.binary_search_by_key(&id, |lease| lease.id).ok()?;
         Some(&chunk[position])
     }
 
-    /// Whether there is a lease of this id.
+    /// Whether a lease with this ID exists.
     pub fn contains(&self, id: LeaseId) -> bool {
         self.get(id).is_some()
     }
 
-    /// Whether the lease of this very grant is still there.
+    /// Whether the lease created by this particular grant still exists.
     pub fn is_granted(&self, grant: Grant) -> bool {
         self.get(grant.lease).is_some_and(|lease| lease.grant() == grant)
     }
 
-    /// Attaches a key to a lease. The caller made sure that the lease exists, and detached the key from the lease it
-    /// was attached to before.
+    /// Attaches a key to a lease. The lease must exist, and the key must already be detached from its
+    /// previous lease.
     pub fn attach(&mut self, id: LeaseId, key: Bytes) {
         // I9
         assert!(self.contains(id), "key {key:?} attached to lease {}, which does not exist", id.0);
         self.attached.attach(id, key);
     }
 
-    /// Detaches a key from a lease. Nothing happens where it is not attached: a revoke detaches the keys first and
-    /// deletes them after.
+    /// Detaches a key from a lease. Does nothing if it is not attached, because a revoke detaches the keys
+    /// before it deletes them.
     pub fn detach(&mut self, id: LeaseId, key: &Bytes) {
         self.detach_key(id, key);
     }
@@ -202,7 +205,7 @@ impl Lessor {
         self.attached.get(id)
     }
 
-    /// Records what is left of a lease, at least a second and at most its TTL. The caller made sure that it exists.
+    /// Records a lease's remaining TTL, clamped between one second and its granted TTL. The lease must exist.
     pub fn checkpoint(&mut self, id: LeaseId, remaining_secs: i64) {
         self.update(id, |lease| {
             lease.remaining_ttl_secs = Some(remaining_secs.clamp(1, lease.granted_ttl_secs))
@@ -217,7 +220,7 @@ impl Lessor {
         }
     }
 
-    /// Forgets what was recorded as left: the lease, which exists, has its full TTL again.
+    /// Clears the recorded remaining TTL, which restores the full TTL. The lease must exist.
     pub fn clear_remaining(&mut self, id: LeaseId) {
         self.update(id, |lease| lease.remaining_ttl_secs = None);
     }
@@ -227,27 +230,27 @@ impl Lessor {
         self.chunks.values().flat_map(|chunk| chunk.iter())
     }
 
-    /// How many grants there ever were.
+    /// The total number of grants ever made.
     pub fn grants(&self) -> u64 {
         self.grants
     }
 
-    /// How many leases there are.
+    /// The number of leases.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether there are no leases.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The sum of the hashes of all leases: equal for equal leases, whatever the order they came in.
+    /// The sum of the hashes of all leases, which is independent of the order of insertion.
     pub fn hash(&self) -> u128 {
         self.hash
     }
 
-    /// The leases as they are now.
+    /// Returns an immutable snapshot of the leases.
     pub fn view(&self) -> LeaseView {
         LeaseView { chunks: Arc::clone(&self.chunks), len: self.len, grants: self.grants }
     }
@@ -256,7 +259,8 @@ impl Lessor {
         let chunks = Arc::make_mut(&mut self.chunks);
         self.len += 1;
         self.hash = self.hash.wrapping_add(lease.hash());
-        // A lease below all others joins the first chunk under a new name, or the chunk could never be found again.
+        // A lease below all others joins the first chunk, whose key is lowered so that lookups find the
+        // lease.
         let filed_under = match chunks.range(..=lease.id).next_back() {
             Some((&first, _)) => first,
             None => {
@@ -302,8 +306,8 @@ impl Lessor {
     }
 }
 
-/// Joins a chunk that has become small with the one below it, where both fit in one with room to spare; drops it
-/// where it is empty. Without this, chunks of one lease each would remain of a million.
+/// Merges a small chunk into its predecessor if the result has room to spare, or removes it if it is empty.
+/// Otherwise mass revocations would leave many chunks with a single lease.
 fn merge_into_lower(chunks: &mut Chunks, filed_under: LeaseId) {
     let small = &chunks[&filed_under];
     if small.is_empty() {
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_chunk_is_halved_and_small_neighbours_are_joined() {
+    fn full_chunks_split_and_small_chunks_merge() {
         let mut lessor = Lessor::default();
         assert!(lessor.is_empty() && lessor.view().is_empty());
         grant(&mut lessor, 1..=512);
@@ -347,8 +351,8 @@ mod tests {
         grant(&mut lessor, 513..=513);
         assert_eq!(sizes(&lessor), [256, 257]);
         let loaded = Lessor::from_leases(lessor.grants(), lessor.iter().copied()).expect("they are in order");
-        assert_eq!(loaded.view(), lessor.view(), "however they lie in memory");
-        assert_eq!(sizes(&loaded), [256, 256, 1], "with room for what comes between");
+        assert_eq!(loaded.view(), lessor.view(), "equality ignores the chunk layout");
+        assert_eq!(sizes(&loaded), [256, 256, 1], "loaded chunks are half full");
 
         revoke(&mut lessor, 1..=128);
         assert_ne!(loaded.view(), lessor.view());
@@ -364,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_that_are_too_large_together_stay_apart() {
+    fn chunks_do_not_merge_if_result_is_too_large() {
         let mut lessor = Lessor::default();
         grant(&mut lessor, 1..=513);
         revoke(&mut lessor, 257..=387);

@@ -1,38 +1,42 @@
-//! Leases: keys that are deleted unless a client renews them in time.
+//! Leases, whose keys are deleted unless a client renews the lease in time.
 //!
-//! A lease has two halves, and they live in two places because they are two kinds of state.
+//! A lease's state has two parts:
 //!
-//! * **What was granted** is replicated: the id, the number of the grant (an id can be granted again), the TTL, the
-//!   attached keys, and sometimes how much of the TTL was left (`Lessor`, changed by `apply` alone, equal on all
-//!   members). There is no `Time` in it, since no two members have the same clock.
-//! * **When it is due** is the leader's alone (`Deadlines`). A leader that steps down forgets it; a new one
-//!   starts every lease again with what the replicated half says is left, and an election timeout on top, because
-//!   nobody could renew while there was no leader. A lease may therefore live longer than its TTL, never shorter.
+//! - **The grant** is replicated: the ID, the grant number (an ID can be granted again), the TTL, the
+//!   attached keys, and sometimes the remaining TTL. It is in `Lessor`, which only `apply` changes and which
+//!   is equal on all members. It contains no `Time`, because members' clocks differ.
+//! - **The deadline** exists only on the leader (`Deadlines`), which discards it when it steps down. A new
+//!   leader restarts every lease from its replicated remaining TTL plus an election timeout, because clients
+//!   could not renew while there was no leader. A lease may therefore outlive its TTL, but never expires
+//!   early.
 //!
-//! Expiry is a command like any other: the leader proposes to revoke what is due, many leases at once, and every
-//! member deletes the keys when it applies that.
+//! Expiry is an ordinary command. The leader proposes to revoke the due leases in batches, and every member
+//! deletes their keys when it applies the command.
 //!
-//! # The rule of a keepalive
+//! # The keepalive protocol
 //!
-//! A keepalive is a write that leaves no trace, so the leader must still be the leader when it answers:
+//! A keepalive is a write that is not logged, so the leader must confirm its leadership before it responds:
 //!
-//! 1. Wait for a read-index round that began after the keepalive arrived: at that moment nobody else led.
-//! 2. If the lease does not exist, or `Deadlines::is_expiring` (its end was proposed, and may be in the log already),
-//!    answer TTL 0.
-//! 3. If `Deadlines::needs_clearing`, a remaining TTL is in the log or on its way there, and the next leader would
-//!    start from it and end the lease before the full TTL that this answer promises. Call
-//!    `Deadlines::clearing`, propose to clear it, and go on when that is applied.
-//! 4. `Deadlines::renewed`; answer the TTL it was granted, or 0 if `renewed` said no (the lease came due meanwhile).
+//! 1. Wait for a read-index round that began after the keepalive arrived. It proves that there was no other
+//!    leader at that time.
+//! 2. If the lease does not exist, or `Deadlines::is_expiring` is true (its revocation was proposed, and may
+//!    already be in the log), respond with TTL 0.
+//! 3. If `Deadlines::needs_clearing` is true, a remaining TTL has been logged or proposed. The next leader
+//!    would start from it, and expire the lease before the full TTL that this response promises. Call
+//!    `Deadlines::clearing`, propose to clear the remaining TTL, and continue once that is applied.
+//! 4. Call `Deadlines::renewed`. Respond with the granted TTL, or with 0 if `renewed` returns false because
+//!    the lease expired meanwhile.
 //!
-//! A leader elected later starts its clock after step 1, and from the full TTL: what was promised holds.
+//! A later leader starts its timer after step 1 and from the full TTL, so the promised TTL holds.
 //!
 //! A lease does not expire while an authorized keepalive for it waits in one of these steps.
 //!
 //! # Remaining TTLs
 //!
-//! If every new leader began with the full TTL, a cluster that changes its leader often would keep abandoned leases
-//! for ever. So the leader records how much is left (`Deadlines::take_checkpoints`), for leases that look abandoned:
-//! not renewed for half their TTL. Clients renew every third of it, so that a healthy lease costs no log entry.
+//! If every new leader started from the full TTL, a cluster with frequent leader changes would keep abandoned
+//! leases forever. The leader therefore checkpoints the remaining TTL (`Deadlines::take_checkpoints`) of
+//! leases that look abandoned, usually once only a quarter of the TTL is left (`deadlines` has the schedule).
+//! Clients renew after a third of the TTL, so a healthy lease costs no log entry.
 
 mod attachments;
 mod deadlines;

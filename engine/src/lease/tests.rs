@@ -1,5 +1,5 @@
-//! Golden scripts over both halves of leases: one member's lessor, and the deadlines it keeps while it leads.
-//! Commands stand for applied commands (`grant`, `revoke`, `checkpoint`, `clear`) or for what the leader does.
+//! Golden scripts that test one member's lessor together with its deadlines as the leader. Script commands
+//! simulate applied commands (`grant`, `revoke`, `checkpoint`, `clear`) or the leader's actions.
 
 use super::{Deadlines, Lease, Lessor};
 use crate::ids::{Grant, LeaseId};
@@ -15,7 +15,7 @@ const ELECTION_TIMEOUT_MS: u64 = 1_000;
 test_each_path! { in "engine/src/lease/testscripts" as scripts => run_script }
 
 fn run_script(path: &std::path::Path) {
-    goldenscript::run(&mut Script::default(), path).expect("the script holds");
+    goldenscript::run(&mut Script::default(), path).expect("the script passes");
 }
 
 #[derive(Default)]
@@ -100,7 +100,7 @@ impl Runner for Script {
 }
 
 impl Script {
-    /// As `apply` does with what is left of a lease.
+    /// Sets or clears a lease's remaining TTL, as `apply` does.
     fn note(&mut self, id: LeaseId, remaining_secs: Option<i64>) -> String {
         if !self.lessor.contains(id) {
             return "no such lease".to_owned();
@@ -112,7 +112,7 @@ impl Script {
         "applied".to_owned()
     }
 
-    /// Lets time pass, waking whenever the deadlines ask to be. Checkpoints are applied at once; ends are printed.
+    /// Advances time, waking at each deadline. Checkpoints are applied immediately, and expiries are printed.
     fn after(&mut self, ms: u64) -> Result<String, Box<dyn Error>> {
         let until = self.now_ms + ms;
         let mut text = String::new();
@@ -131,7 +131,7 @@ impl Script {
         Ok(text)
     }
 
-    /// The rule of a keepalive, with every proposal applied at once.
+    /// Runs the keepalive protocol, applying every proposal immediately.
     fn keepalive(&mut self, id: LeaseId, now: Time) -> String {
         let Some(ttl_secs) = self.lessor.get(id).map(|lease| lease.granted_ttl_secs) else {
             return "ttl 0".to_owned();
@@ -151,7 +151,8 @@ impl Script {
     }
 }
 
-/// A view does not change, the hash depends on the leases alone, and both survive thousands of ids in any order.
+/// Checks that views are immutable and that the hash depends only on the leases, with thousands of IDs in
+/// random order.
 #[test]
 fn views_and_hash_hold_over_many_leases() {
     let mut lessor = Lessor::default();
@@ -191,7 +192,7 @@ fn views_and_hash_hold_over_many_leases() {
 }
 
 #[test]
-fn leases_that_cannot_be_are_refused() {
+fn invalid_ttls_are_rejected() {
     let lease = |granted_ttl_secs, remaining_ttl_secs| {
         let lease = Lease { id: LeaseId(5), grant_number: 1, granted_ttl_secs, remaining_ttl_secs };
         Lessor::from_leases(1, [lease]).is_ok()
@@ -200,9 +201,9 @@ fn leases_that_cannot_be_are_refused() {
     assert!(!lease(0, None) && !lease(10, Some(0)) && !lease(10, Some(11)));
 }
 
-/// With a heartbeat or two to spare: who takes over has to hear of renewals that are on their way.
+/// The delay leaves a heartbeat or two for in-flight renewals to reach the new leader.
 #[test]
-fn a_new_leader_replicates_what_is_left_a_little_later_and_not_all_at_once() {
+fn new_leader_delays_and_batches_checkpoints() {
     let first_checkpoint_ms = |election_timeout_ms| {
         let mut lessor = Lessor::default();
         for id in [1, 2] {
@@ -220,7 +221,7 @@ fn a_new_leader_replicates_what_is_left_a_little_later_and_not_all_at_once() {
 }
 
 #[test]
-fn a_holder_that_keeps_its_pace_causes_no_checkpoint_after_its_first_renewal() {
+fn regular_renewals_cause_no_further_checkpoints() {
     for (interval_ms, expected) in [(3_333, 0), (5_020, 0), (7_400, 0), (9_000, 2), (9_900, 2)] {
         let (mut lessor, mut deadlines, mut checkpoints) = (Lessor::default(), Deadlines::new(), 0);
         deadlines.promote(Time::ZERO, ELECTION_TIMEOUT_MS, &lessor);

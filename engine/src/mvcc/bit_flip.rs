@@ -4,8 +4,8 @@ use super::record::RecordRef;
 use super::store::Store;
 
 impl Store {
-    /// Flips a bit in a superseded value, or in its stub, without updating the store's hash. Returns whether there was
-    /// such a value. The store must not have been compacted.
+    /// Flips a bit in a superseded value, or in its stub, without updating the store's hash. Returns whether
+    /// there was such a value. The store must not have been compacted.
     pub(crate) fn flip_bit(&mut self, at_per_million: u32) -> bool {
         let superseded =
             self.history_from(2).filter_map(|next| self.get_at(next.key(), next.mod_revision() - 1));
@@ -13,7 +13,7 @@ impl Store {
         let Some(record) = superseded.get(superseded.len() * at_per_million as usize / 1_000_000) else {
             return false;
         };
-        // Records are immutable, so a corrupt copy takes the original's place.
+        // Records are immutable, so replace the original with a corrupt copy.
         let corrupt = match record.external() {
             Some(mut external) => {
                 external.digest.content_hash ^= 1;

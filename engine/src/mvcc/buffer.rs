@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 #[derive(Clone)]
 pub(crate) struct Buffered {
-    /// As it is in the index.
+    /// The record as stored in the index.
     pub(crate) indexed: RecordRef,
     /// `None` unless `indexed` is a stub.
     pub(crate) loaded: Option<RecordRef>,
@@ -36,7 +36,8 @@ impl Item for Buffered {
 #[derive(Clone, Default)]
 pub(crate) struct Buffer {
     versions: CowTree<Buffered>,
-    /// Saves a search for the older versions that most reads ask for.
+    /// The position of the oldest buffered version. Avoids a search for older versions, which most reads
+    /// need.
     first: Option<Position>,
     pub(crate) size_bytes: u64,
     /// The sum of the versions' hashes, which a flush checks.

@@ -1,4 +1,4 @@
-//! All kept versions of a view, in the order in which their values lie on disk.
+//! Iterates over all retained versions of a view, in the order of their values on disk.
 //!
 //! Reading values in key order is random I/O, which takes hours for a store that exceeds the page cache.
 
@@ -26,7 +26,7 @@ pub struct AddressPass {
 }
 
 impl AddressPass {
-    /// Scans nothing yet.
+    /// Creates a pass without scanning anything yet.
     pub fn new(view: &View, addresses: Range<u64>) -> AddressPass {
         let lowest = Lowest::new(addresses.start, None, view.unpacked_max());
         AddressPass {
@@ -48,7 +48,7 @@ impl AddressPass {
         !self.versions.is_done()
     }
 
-    /// The stubs in order, and the addresses that need another pass.
+    /// Returns the stubs in address order, and the addresses that need another pass.
     pub fn finish(self) -> (Vec<RecordRef>, Option<Range<u64>>) {
         assert!(self.versions.is_done(), "a pass was finished before its last step");
         let (stubs, rest) = self.lowest.finish();
@@ -66,7 +66,7 @@ pub struct ByAddress {
 }
 
 impl ByAddress {
-    /// Scans nothing yet.
+    /// Creates the iterator without scanning anything yet.
     pub fn new(view: &View) -> ByAddress {
         let pass = Some(AddressPass::new(view, 0..u64::MAX));
         ByAddress { view: view.clone(), loaded: view.kept_versions(), pass, ready: VecDeque::new() }
@@ -89,7 +89,8 @@ impl ByAddress {
         true
     }
 
-    /// The next versions, up to the first that brings their total size to `window_bytes`. Empty only at the end.
+    /// Returns the next versions, stopping once their total size reaches `window_bytes`. The result is empty
+    /// only at the end.
     pub fn next_window(
         &mut self,
         window_bytes: usize,

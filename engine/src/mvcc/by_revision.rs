@@ -1,7 +1,7 @@
-//! The kept versions in the order of their changes, a few at a time and in bounded memory.
+//! Iterates over the retained versions in revision order, in batches and in bounded memory.
 //!
-//! The history has that order from the compacted revision on. Older versions are only in the key index, so they are
-//! collected from it and sorted, in several passes if there are many.
+//! The history is in that order from the compacted revision on. Older versions are only in the key index, so
+//! they are collected from it and sorted, in several passes if there are many.
 
 use super::key_index::Versions;
 use super::lowest::Lowest;
@@ -13,21 +13,21 @@ use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Enough to predict the size of a pass within a few percent.
+/// Enough samples to predict the size of a pass within a few percent.
 const SAMPLES_PER_PASS: usize = 1024;
 
-/// Yields the kept versions of a view in the order of their changes.
+/// Yields the retained versions of a view in revision order.
 #[derive(Clone, Debug)]
 pub struct ByRevision(InOrder<RecordRef>);
 
-/// Yields an item for each version, in the order of their changes.
+/// Yields an item for each version, in revision order.
 #[derive(Clone, Debug)]
 pub(crate) struct InOrder<T> {
     view: View,
     wanted: Wanted,
     item_of: ItemOf<T>,
     gathered_max: usize,
-    /// Where passes end, in ascending order.
+    /// The end position of each pass, in ascending order.
     pass_ends: Vec<Position>,
     stage: Stage<T>,
 }
@@ -35,19 +35,19 @@ pub(crate) struct InOrder<T> {
 /// The second argument is scratch space.
 type ItemOf<T> = fn(&Version<'_>, &mut Vec<u8>) -> T;
 
-/// Which versions.
+/// Selects the versions to yield.
 #[derive(Clone, Copy, Debug)]
 struct Wanted {
-    /// Those before this position come from the index of keys, others from the history.
+    /// Versions before this position are read from the key index, and later ones from the history.
     history: Position,
-    /// Of those before `history` the ones that could be seen just before this position.
+    /// A version before `history` is included only if it is visible just before this position.
     seen_before: Position,
-    /// None from here on.
+    /// The exclusive upper bound.
     end: Position,
 }
 
 impl Wanted {
-    /// The end of the versions that come from the index of keys.
+    /// The exclusive end of the versions that are read from the key index.
     fn index_end(self) -> Position {
         self.history.min(self.seen_before)
     }
@@ -68,7 +68,7 @@ enum Stage<T> {
 }
 
 impl View {
-    /// Every version that is kept, as `records` has them, in the order of their changes.
+    /// Iterates over the same versions as `records`, in revision order.
     pub fn by_revision(&self) -> ByRevision {
         let compacted = self.compacted;
         let wanted = Wanted {
@@ -79,13 +79,13 @@ impl View {
         ByRevision::new(self, wanted)
     }
 
-    /// What etcd's hash of a revision is made of (0: the current one), and that revision. Of the changes up to the
-    /// compacted revision, that is what can be seen at the revision that is asked for; but where no key at all can be seen
-    /// there, what could be seen at the compacted one, and never a tombstone
-    /// (docs/etcd-notes.md#hashkv).
+    /// Resolves `revision` (0 means the current one), and returns it with the versions that etcd's hash at
+    /// that revision covers. Of the changes up to the compacted revision, the hash covers the versions
+    /// visible at `revision`, or those visible at the compacted revision if no key is visible at `revision`.
+    /// It covers none of their tombstones (docs/etcd-notes.md#hashkv).
     ///
     /// # Errors
-    /// A revision that is compacted or in the future.
+    /// Fails if the revision is compacted or in the future.
     pub fn hashed(&self, revision: i64) -> Result<(i64, ByRevision), RevisionError> {
         self.readable(revision)?;
         let revision = if revision == 0 { self.revision } else { revision };
@@ -117,7 +117,8 @@ impl ByRevision {
         ByRevision(InOrder::new(view.clone(), wanted, |version, _| version.to_record(), view.unpacked_max()))
     }
 
-    /// Examines at most this many keys or changes, and returns the versions that are next. The result can be empty before the end.
+    /// Examines at most `looks_max` keys or changes, and returns the next versions. The result can be empty
+    /// before the end.
     pub fn next_records(&mut self, looks_max: usize) -> Vec<RecordRef> {
         self.0.next_items(looks_max).into_iter().map(|(_, record)| record).collect()
     }
@@ -127,7 +128,8 @@ impl ByRevision {
         self.0.is_done()
     }
 
-    /// Starts again, and yields a summary of a few bytes instead of each record. That needs fewer passes in the same memory.
+    /// Restarts the iteration, yielding a small summary instead of each record. Summaries need fewer passes
+    /// in the same memory.
     pub(crate) fn summarized<T>(self, summary_of: ItemOf<T>) -> InOrder<T> {
         const SUMMARIES_PER_RECORD: usize = 4;
         const { assert!(size_of::<(Position, T)>() <= 32) };
@@ -143,7 +145,7 @@ impl<T> InOrder<T> {
         InOrder { view, wanted, item_of, gathered_max, pass_ends: Vec::new(), stage }
     }
 
-    /// As `ByRevision::next_records`.
+    /// Like `ByRevision::next_records`.
     pub(crate) fn next_items(&mut self, looks_max: usize) -> Vec<(Position, T)> {
         assert!(looks_max > 0, "a step must examine something");
         let mut found = Vec::new();
@@ -176,7 +178,8 @@ impl<T> InOrder<T> {
         matches!(self.stage, Stage::Done)
     }
 
-    /// Chooses from a sample where each pass will be nearly full. A wrong estimate only costs another pass.
+    /// Samples the index to choose pass boundaries that make each pass nearly full. A wrong estimate only
+    /// costs another pass.
     fn plan_passes(&self) -> Vec<Position> {
         let (index, capacity) = (&self.view.index, 2 * self.gathered_max);
         if index.packed.count() < capacity as u64 {
@@ -204,7 +207,7 @@ impl<T> InOrder<T> {
         Stage::GatherRecent(Lowest::new(from, until, self.gathered_max).reusing(buffer), Vec::new())
     }
 
-    /// The version of a recent key that does not come from the history.
+    /// Returns the version of a recent key that must be read from the index rather than the history.
     fn old_version<'a>(&self, versions: &'a Versions) -> Option<&'a RecordRef> {
         versions
             .live_before(self.wanted.seen_before)
@@ -261,7 +264,8 @@ mod tests {
     use crate::mvcc::Store;
     use std::cell::Cell;
 
-    /// Thirty keys, some of them deleted, in an order that is not that of the keys, compacted on the way.
+    /// Builds a store by writing and deleting thirty keys out of key order, with a compaction partway
+    /// through.
     fn store() -> Store {
         let mut store = Store::new();
         for round in 0_u32..100 {
@@ -291,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_comes_in_the_order_of_its_changes_however_it_is_asked_for() {
+    fn yields_revision_order_for_any_batch_size() {
         let view = store().view();
         let mut expected: Vec<RecordRef> = view.records().cloned().collect();
         expected.sort_by_key(RecordRef::position);
@@ -331,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_store_has_none() {
+    fn empty_store_yields_nothing() {
         assert_eq!(all(Store::new().view().by_revision(), 5), []);
     }
 }

@@ -153,7 +153,7 @@ pub(super) struct EntryCursor<B> {
 }
 
 impl<B: AsRef<[u8]>> EntryCursor<B> {
-    /// Continues before the first of other entries.
+    /// Moves the cursor to the start of `bytes`, before the first entry.
     pub(super) fn reset(&mut self, bytes: B) {
         (self.bytes, self.body) = (bytes, 0..0);
         self.key.clear();

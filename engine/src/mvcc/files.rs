@@ -1,4 +1,4 @@
-//! The files of a paged store, as the engine sees them. The server reads and writes them.
+//! The engine's metadata for the files of a paged store. The server reads and writes the files.
 
 use super::buffer::Buffer;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 pub struct FileId(Arc<u64>);
 
 impl FileId {
-    /// Only the first ID of a number, and its clones, pin the file.
+    /// Creates an ID. Only the first ID created for a number, and its clones, pin the file.
     pub fn new(number: u64) -> FileId {
         FileId(Arc::new(number))
     }
@@ -19,7 +19,7 @@ impl FileId {
         *self.0
     }
 
-    /// Can be upgraded while the file is in use.
+    /// Returns a weak reference that can be upgraded while the file is in use.
     pub fn downgrade(&self) -> Weak<u64> {
         Arc::downgrade(&self.0)
     }
@@ -70,7 +70,7 @@ pub struct IndexRun {
     pub(crate) weight_bytes: u64,
 }
 
-/// Everything of a paged store that changes only at checkpoints.
+/// The part of a paged store that changes only at checkpoints.
 #[derive(Clone, Default)]
 pub(crate) struct Files {
     /// Shared by all states that descend from one snapshot. Addresses are meaningless outside a lineage.
@@ -79,12 +79,12 @@ pub(crate) struct Files {
     pub(crate) sealed: Vec<Buffer>,
     /// In address order, with disjoint spans.
     pub(crate) values: Vec<Arc<ValueFile>>,
-    /// Together they hold every flushed version that is kept, and some that are compacted. Oldest first, because a
-    /// run's lease changes apply to the leases of the runs before it.
+    /// Together, the runs hold every flushed version that is retained, and some that are compacted. Oldest
+    /// first, because a run's lease changes apply to the leases of the runs before it.
     pub(crate) runs: Vec<IndexRun>,
 }
 
-/// Files that the server has written durably, and what they replace.
+/// Files that the server has written durably, and the files and buffers that they replace.
 #[derive(Clone, Debug)]
 pub(crate) struct FileChanges {
     pub(crate) lineage: Arc<()>,
@@ -93,7 +93,7 @@ pub(crate) struct FileChanges {
     pub(crate) removed: Vec<u64>,
     pub(crate) values: Vec<Arc<ValueFile>>,
     pub(crate) run: Option<IndexRun>,
-    /// `run` goes before the runs that were flushed while it was written.
+    /// If true, `run` is inserted before the runs that were flushed while it was being written.
     pub(crate) is_whole_index: bool,
 }
 
@@ -120,7 +120,7 @@ impl Files {
         }
     }
 
-    /// False if the update is for another lineage.
+    /// Applies an update. Returns false if it is for another lineage.
     pub(crate) fn apply(&mut self, update: FileChanges) -> bool {
         if !Arc::ptr_eq(&self.lineage, &update.lineage) {
             probe!("files_update_after_snapshot_install");

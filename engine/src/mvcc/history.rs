@@ -1,20 +1,22 @@
-//! Every change since the compacted revision, in the order in which it was made.
+//! Every change since the compacted revision, in revision order.
 //!
-//! Watches catch up from it; the count at an older revision is today's, corrected by it; and it knows what a
-//! compaction makes forgotten without looking for it: each change carries the version that it superseded, and a
-//! version is forgotten exactly when the compaction passes the change that superseded it (a tombstone, which nothing
-//! need supersede, when the compaction passes itself). Sums of that over any stretch of history are kept in the
-//! tree, so that a compaction takes effect at once however much it forgets.
+//! Watchers catch up from the history, and a key count at an older revision is computed by correcting the
+//! current count with it.
+//!
+//! It also determines which versions a compaction discards, without a scan. Each change references the
+//! version that it superseded, and that version is discarded exactly when a compaction reaches the change. A
+//! tombstone, which may never be superseded, is discarded when a compaction passes its own revision. The tree
+//! keeps sums of these versions, so a compaction takes effect immediately, however many it discards.
 
 use super::record::RecordRef;
 use super::version::Version;
 use crate::cow_tree::{Builder, CowTree, Item, Iter, Summary};
 use std::cmp::Ordering;
 
-/// Some versions, added up: what the state hash and the state's size are made of.
+/// Totals over a set of versions, from which the state's hash and size are computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Total {
-    /// The sum of their hashes, wrapping: order does not matter, and what was added can be taken away.
+    /// The wrapping sum of their hashes, which is order-independent and reversible.
     pub(crate) hash: u128,
     /// The sum of their sizes.
     pub(crate) bytes: u64,
@@ -60,14 +62,14 @@ impl Summary for Total {
     }
 }
 
-/// What a stretch of history amounts to.
+/// The summary of a range of the history.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Stretch {
-    /// How many changes.
+    /// The number of changes.
     changes: u64,
-    /// Versions forgotten once a compaction reaches these changes.
+    /// Versions discarded once a compaction reaches these changes.
     at: Total,
-    /// Versions forgotten once a compaction goes past them.
+    /// Versions discarded once a compaction passes these changes.
     past: Total,
 }
 
@@ -87,14 +89,14 @@ impl Summary for Stretch {
 /// A change of one key.
 #[derive(Clone)]
 pub(crate) struct Change {
-    /// The key as the change left it.
+    /// The version that the change created.
     pub(crate) record: RecordRef,
-    /// The version before, maybe a tombstone. Where it is itself forgotten, it may or may not still be here.
+    /// The previous version, which may be a tombstone. May be `None` if that version is compacted.
     pub(crate) previous: Option<RecordRef>,
 }
 
 impl Change {
-    /// How the change moved the number of live keys.
+    /// The change's effect on the number of live keys.
     pub(crate) fn live_delta(&self) -> i64 {
         let before = self.previous.as_ref().is_some_and(|previous| !previous.is_tombstone());
         i64::from(!self.record.is_tombstone()) - i64::from(before)
@@ -104,8 +106,8 @@ impl Change {
         self.record.mod_revision()
     }
 
-    /// The version that is forgotten because of this change once a compaction reaches `revision`. A tombstone
-    /// before is not: its own change sees to it.
+    /// The live version that this change superseded, which is discarded once a compaction reaches the change.
+    /// A previous tombstone is excluded, because its own change accounts for it.
     pub(super) fn superseded(&self) -> Option<&RecordRef> {
         self.previous.as_ref().filter(|previous| !previous.is_tombstone())
     }
@@ -131,7 +133,7 @@ impl Item for Change {
     fn summary(&self) -> Stretch {
         let mut stretch = Stretch { changes: 1, ..Stretch::default() };
         if let Some(superseded) = self.superseded() {
-            // Changes of the compacted revision itself are kept: two of one key in one transaction both stay.
+            // All changes of the compacted revision are retained, even two changes of one key.
             let same_revision = superseded.mod_revision() == self.main();
             let when = if same_revision { &mut stretch.past } else { &mut stretch.at };
             when.add(Total::of(superseded));
@@ -143,14 +145,14 @@ impl Item for Change {
     }
 }
 
-/// The changes. A clone is free.
+/// The tree of changes. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct History {
     tree: CowTree<Change>,
 }
 
 impl History {
-    /// The history of these changes, oldest first.
+    /// Builds a history from changes sorted oldest first.
     pub(crate) fn from_ordered(changes: impl Iterator<Item = Change>) -> History {
         let mut tree = Builder::default();
         changes.for_each(|change| tree.push(change));
@@ -162,33 +164,33 @@ impl History {
         let position = change.key();
         if let Some(last) = self.tree.last() {
             let last = last.key();
-            // I2
+            // Invariant I2.
             assert!(last < position, "change {position:?} comes after {last:?}");
         }
         self.tree.insert(change);
     }
 
-    /// The changes not before `position`.
+    /// Iterates over the changes at or after `position`.
     pub(crate) fn iter_from(&self, position: (i64, u32)) -> Iter<'_, Change> {
         self.tree.iter_from(position)
     }
 
-    /// How many changes there are that are not before `position`.
+    /// The number of changes at or after `position`.
     pub(crate) fn count_from(&self, position: (i64, u32)) -> u64 {
         self.tree.summary().changes - self.tree.summary_before(position).changes
     }
 
-    /// The first change that is physically here.
+    /// The oldest change still in memory.
     pub(crate) fn first(&self) -> Option<&Change> {
         self.tree.first()
     }
 
-    /// The first change not before `position`.
+    /// The first change at or after `position`.
     pub(crate) fn first_from(&self, position: (i64, u32)) -> Option<&Change> {
         self.tree.iter_from(position).next()
     }
 
-    /// What is forgotten when the compacted revision moves from `from` to `to`.
+    /// The total of the versions discarded when the compacted revision moves from `from` to `to`.
     pub(crate) fn forgotten(&self, from: i64, to: i64) -> Total {
         let before = |revision: i64| self.tree.summary_before((revision, 0));
         let mut total = before(to.saturating_add(1)).at;
@@ -211,12 +213,12 @@ impl History {
         self.tree.modify(record.position(), |change| change.record = record.clone());
     }
 
-    /// Drops the compacted version before a change.
+    /// Drops a change's reference to its compacted previous version.
     pub(crate) fn forget_previous(&mut self, position: (i64, u32)) {
         self.tree.modify(position, |change| change.previous = None);
     }
 
-    /// Takes out a change that no one can ask for any more.
+    /// Removes a compacted change.
     pub(crate) fn drop_change(&mut self, position: (i64, u32)) {
         self.tree.remove(position);
     }

@@ -1,4 +1,4 @@
-//! A cursor over all kept versions of a view, in key order.
+//! A cursor over all retained versions of a view, in key order.
 
 use super::key_index::Stored;
 use super::record::RecordRef;

@@ -1,10 +1,11 @@
 //! Finds the versions of a key.
 //!
-//! Each key is in exactly one of two trees. A *recent* key has a record for each version, which the history shares. Once
-//! a compaction has passed its last change, it is *packed*, which takes a third of the memory. A write unpacks it again.
-//! Which keys are packed is local to a member, and affects no result.
+//! Each key is in exactly one of two trees. A *recent* key has a record for each version, which the history
+//! shares. Once a compaction has passed its last change, it is *packed*, which takes a third of the memory. A
+//! write unpacks it again. Which keys are packed is local to a member, and affects no result.
 //!
-//! etcd's *generations* need no structure here: a tombstone is a version, and the version after it has number 1.
+//! etcd's *generations* need no structure here: a tombstone is a version, and the version after it has number
+//! 1.
 
 use super::entries::shared_bytes;
 use super::packed::{BlockWriter, Cursor, PackedKeys, is_packable};
@@ -16,7 +17,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// A version among those of its key.
+/// A superseded version, ordered by position among the versions of its key.
 #[derive(Clone)]
 struct Older(RecordRef);
 
@@ -43,16 +44,16 @@ impl Item for Older {
 /// A key and its versions.
 #[derive(Clone)]
 pub(crate) struct Versions {
-    /// The last change, maybe a tombstone.
+    /// The latest version, which may be a tombstone.
     newest: RecordRef,
-    /// All before it that are still kept.
+    /// The earlier versions that are still in memory.
     older: CowTree<Older>,
 }
 
 impl Item for Versions {
     type Key<'a> = &'a [u8];
     type Separator = Arc<[u8]>;
-    /// Live keys.
+    /// The number of live keys.
     type Summary = u64;
 
     const TOUCH: Option<fn(&Versions) -> usize> =
@@ -86,7 +87,7 @@ impl Versions {
         self.newest.key()
     }
 
-    /// Adds the newest version, and returns the one before.
+    /// Adds the newest version, and returns the previous one.
     fn push(&mut self, record: RecordRef) -> RecordRef {
         let previous = std::mem::replace(&mut self.newest, record);
         let (before, after) = (previous.position(), self.newest.position());
@@ -95,24 +96,24 @@ impl Versions {
         previous
     }
 
-    /// The key as it is now, where it is there.
+    /// The current version, or `None` if the key is deleted.
     pub(crate) fn live(&self) -> Option<&RecordRef> {
         Some(&self.newest).filter(|newest| !newest.is_tombstone())
     }
 
-    /// The key as the changes before a position left it, where it was there.
+    /// The last version before position `end`, or `None` if the key did not exist then.
     pub(crate) fn live_before(&self, end: (i64, u32)) -> Option<&RecordRef> {
         let found = if self.newest.position() < end { &self.newest } else { &self.older.last_before(end)?.0 };
         Some(found).filter(|found| !found.is_tombstone())
     }
 
-    /// Every version that is still kept, oldest first.
+    /// Iterates over all versions still in memory, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RecordRef> {
         self.older.iter().map(|older| &older.0).chain(std::iter::once(&self.newest))
     }
 }
 
-/// Builds an index from keys that come in order.
+/// Builds an index from keys in ascending order.
 #[derive(Default)]
 pub(crate) struct IndexBuilder {
     keys: Builder<Versions>,
@@ -121,7 +122,7 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// Adds the next key by all its versions, oldest first, and leaves none of them there.
+    /// Adds the next key by draining `versions`, which must be sorted oldest first.
     pub(crate) fn push(&mut self, versions: &mut Vec<RecordRef>) {
         let newest = versions.pop().expect("a key has a version");
         let mut older = Builder::default();
@@ -129,7 +130,7 @@ impl IndexBuilder {
         self.keys.push(Versions { newest, older: older.finish() });
     }
 
-    /// The index of all that was pushed.
+    /// Returns the finished index.
     pub(crate) fn finish(self) -> KeyIndex {
         KeyIndex { recent: self.keys.finish(), packed: self.packed.finish(self.packed_resident_bytes) }
     }
@@ -243,7 +244,7 @@ impl KeyIndex {
         std::iter::from_fn(previous).take_while(|versions| range.contains(versions.key()))
     }
 
-    /// How many keys of `range` are live.
+    /// The number of live keys in `range`.
     pub(crate) fn live_count(&self, range: &KeyRange) -> u64 {
         let before = |key: &[u8]| self.recent.summary_before(key) + self.packed.count_before(key);
         match range {
@@ -254,14 +255,14 @@ impl KeyIndex {
         }
     }
 
-    /// Examines up to `keys_max` recent keys from `start` on, and packs those whose only version precedes `revision`.
-    /// Returns the key at which to continue.
+    /// Examines up to `keys_max` recent keys from `start` on, and packs those whose only version precedes
+    /// `revision`. Returns the key at which to continue.
     pub(crate) fn pack(&mut self, start: &[u8], revision: i64, keys_max: usize) -> Option<Arc<[u8]>> {
         let mut keys = self.recent.iter_from(start);
         let is_old =
             |versions: &&Versions| versions.older.is_empty() && versions.newest.mod_revision() < revision;
         let old: Vec<&Versions> = keys.by_ref().take(keys_max).filter(is_old).collect();
-        // A second loop, so that the cache misses of the first overlap.
+        // Filter in a second loop, so that the cache misses of the first overlap.
         let records = old.into_iter().map(|versions| &versions.newest);
         let records: Vec<RecordRef> =
             records.filter(|record| is_packable(&Version::of(record))).cloned().collect();
@@ -271,7 +272,8 @@ impl KeyIndex {
         next
     }
 
-    /// Adds a version of `key`, made from the newest so far; returns it and that one.
+    /// Adds a version of `key`, which `make` builds from the previous one. Returns the new and the previous
+    /// version.
     pub(crate) fn push(
         &mut self,
         key: &[u8],
@@ -291,7 +293,8 @@ impl KeyIndex {
         pushed
     }
 
-    /// Adds the next of `records` to each of `keys`, which ascend and exist. Returns the versions before.
+    /// Appends `records[i]` to the versions of `keys[i]`, and returns the previous versions. The keys must be
+    /// sorted and must exist.
     pub(crate) fn push_each(&mut self, keys: &[&[u8]], records: &[RecordRef]) -> Vec<RecordRef> {
         self.packed.take_each(keys, |record| drop(self.recent.insert(Versions::single(record))));
         let mut previous = Vec::with_capacity(keys.len());
@@ -306,7 +309,7 @@ impl KeyIndex {
         self.recent.modify(record.key(), |versions| versions.older.insert(Older(record.clone())));
     }
 
-    /// Forgets one version, if it is still kept; the key goes with its last.
+    /// Removes a version if it is still present. Removing a key's last version removes the key.
     pub(crate) fn forget(&mut self, record: &RecordRef) {
         let Some(versions) = self.recent.get(record.key()) else { return };
         if versions.newest.position() != record.position() {

@@ -1,4 +1,5 @@
-//! Large ranges: which can be scanned as they are sent, and the memory of those that must be found first.
+//! Decides whether a large range can be streamed or must be materialized, and estimates the memory of the
+//! latter.
 
 use super::range::{held_max, wanted};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError, SortTarget};
@@ -6,28 +7,29 @@ use super::scan::Scan;
 use super::view::{End, LaterRange, View, end_of};
 use crate::key_range::KeyRange;
 
-/// A record's place in a list that grows by doubling, and in the buffer of a sort.
+/// The memory per record in a vector that grows by doubling and in the sort buffer.
 const PLACE_BYTES: u64 = 24;
-/// What an unpacked record takes besides its key and body.
+/// The memory of an unpacked record, excluding its key and body.
 const RECORD_BYTES: u64 = 48;
-/// A sort by value also lists each record as missing, as provided and as sorted.
+/// Like `PLACE_BYTES` for a sort by value, which also tracks each record in its missing, provided and sorted
+/// lists.
 const VALUE_PLACE_BYTES: u64 = 192;
 
 /// The result of a range.
 #[derive(Debug)]
 pub enum Listing {
-    /// All its records.
+    /// The complete response.
     Found(RangeResponse),
-    /// Its records are still to be found.
+    /// A scan that yields the records on demand.
     Scan(Box<Scan>),
 }
 
 /// An estimate of the memory that records take besides the index. It excludes the values that a sort loads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListingBytes {
-    /// While they are found and sorted.
+    /// The peak while the records are collected and sorted.
     pub peak_bytes: u64,
-    /// In the response.
+    /// The memory that the response holds.
     pub kept_bytes: u64,
 }
 

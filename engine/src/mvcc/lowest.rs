@@ -1,6 +1,7 @@
 //! Sorts the versions of a view by something other than their key, in several passes over the index.
 //!
-//! Each pass keeps the lowest versions that earlier passes have left. Sorting all at once would unpack every key.
+//! Each pass keeps the lowest versions that earlier passes did not return. Sorting all at once would unpack
+//! every key.
 
 use super::version::Version;
 use super::view::View;
@@ -10,7 +11,7 @@ const VERSIONS_MIN: usize = 1 << 16;
 const PASSES_MAX: u64 = 32;
 
 impl View {
-    /// How many packed keys a background task may unpack at once.
+    /// The maximum number of packed keys that a background task may unpack at once.
     pub(crate) fn unpacked_max(&self) -> usize {
         tunable!(RevisionPassVersions, VERSIONS_MIN).max((self.index.packed.count() / PASSES_MAX) as usize)
     }
@@ -27,7 +28,8 @@ pub(super) struct Lowest<O, T> {
 }
 
 impl<O: Copy + Ord, T> Lowest<O, T> {
-    /// The pass ends before `until` if it finds more than twice `kept_max` versions, but then it has made items in vain.
+    /// A pass that finds more than twice `kept_max` versions ends before `until`, and discards the excess
+    /// items.
     pub(super) fn new(from: O, until: Option<O>, kept_max: usize) -> Lowest<O, T> {
         Lowest { from, until, kept: Vec::new(), kept_max }
     }
@@ -42,10 +44,10 @@ impl<O: Copy + Ord, T> Lowest<O, T> {
         order >= self.from && self.until.is_none_or(|until| order < until)
     }
 
-    /// Call it only for a version that the pass `wants`.
+    /// Adds an item. The caller must check `wants` first.
     pub(super) fn add(&mut self, order: O, version: &Version<'_>, item: T) {
         self.kept.push((order, item));
-        // A version that is not packed costs little beside its record.
+        // An unpacked version shares its record with the index, so it needs little extra memory.
         if version.record.is_none() && self.kept.len() >= 2 * self.kept_max {
             let (_, first_left, _) = self.kept.select_nth_unstable_by_key(self.kept_max, |(order, _)| *order);
             self.until = Some(first_left.0);
@@ -53,7 +55,7 @@ impl<O: Copy + Ord, T> Lowest<O, T> {
         }
     }
 
-    /// The items in order, and where the next pass starts, if one is needed.
+    /// Returns the sorted items, and the start of the next pass if one is needed.
     pub(super) fn finish(mut self) -> (Vec<(O, T)>, Option<O>) {
         self.kept.sort_unstable_by_key(|(order, _)| *order);
         (self.kept, self.until)

@@ -1,7 +1,7 @@
-//! Brings versions into the order of key and position by merging sorted sequences, such as index runs.
+//! Sorts versions by key and position by merging sorted sequences, such as index runs.
 //!
-//! Versions wait in their packed encoding, and each chunk is freed once it is merged. Building a store therefore takes
-//! little more memory than the store itself.
+//! Versions are buffered in their packed encoding, and each chunk is freed once it is merged. Building a
+//! store therefore takes little more memory than the store itself.
 
 use super::entries::{EntryCursor, EntryWriter, decode, decode_head};
 use super::record::RecordRef;
@@ -13,13 +13,13 @@ use std::vec::IntoIter;
 
 pub(super) const INVALID_ENTRY: &str = "invalid index entry";
 
-/// Versions that come in any order are sorted in batches of this size.
+/// Unsorted versions are sorted in batches of this size.
 fn batch_bytes() -> u64 {
     128 * tunable!(PackedBlockBytes, 64 * 1024_usize) as u64
 }
 
-/// As large as a block of packed keys, so that the allocator can reuse a merged chunk for one. Larger chunks of one batch
-/// share their pages, which would all be freed only at the end of the merge.
+/// As large as a block of packed keys, so that the allocator can reuse a merged chunk for one. Larger chunks
+/// of one batch share their pages, which would all be freed only at the end of the merge.
 fn chunk_bytes() -> usize {
     tunable!(PackedBlockBytes, 1920)
 }
@@ -77,7 +77,8 @@ impl Merge {
         })
     }
 
-    /// Calls `visit` with the key and the encoded body of each version. They ascend only if every sequence does.
+    /// Calls `visit` with the key and the encoded body of each version. The output is sorted only if every
+    /// input sequence is.
     pub(super) fn for_each(
         mut self,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
@@ -91,7 +92,8 @@ impl Merge {
                 heap.push(sequence);
             }
         }
-        // Most versions are in the oldest run, which stays outside the heap for as long as it is first.
+        // Most versions are in the oldest run, so the sequence with the smallest version stays outside the
+        // heap.
         while let Some(mut first) = heap.pop() {
             loop {
                 visit(first.cursor.key(), first.cursor.body())?;
@@ -121,7 +123,7 @@ struct Sequence {
 }
 
 impl Sequence {
-    /// False at the end.
+    /// Moves to the next entry. Returns false at the end.
     fn advance(&mut self) -> Result<bool, &'static str> {
         while !self.cursor.has_next() {
             let Some(chunk) = self.chunks.next() else { return Ok(false) };

@@ -1,7 +1,7 @@
-//! The store: every version of every key since the last compaction.
+//! The MVCC store, which holds every version of every key since the last compaction.
 //!
-//! Each transaction that changes something makes one *main revision*, and each change in it has its place there,
-//! the *sub revision*. A change adds a version of a key: a put, or the tombstone that ends a generation of the key.
+//! Each transaction that changes something creates one *main revision*, and its changes are numbered by *sub
+//! revision*. A change adds a version of a key: a put, or a tombstone that ends a generation of the key.
 //!
 //! ```text
 //!    key_index    a ── 3 ── 7          b ── 4 ── 5(deleted)          c ── 9        versions by key
@@ -10,11 +10,13 @@
 //!                         compacted revision: readable from here on, history is kept from here on
 //! ```
 //!
-//! *Compaction* to 5 forgets what cannot be seen at 5 or later: versions superseded at or before 5, and tombstones
-//! before 5 (the one at 5 stays until the next compaction, because a watch may still start there). It takes effect
-//! at once; memory follows in slices, and nobody can tell how far they have come.
+//! *Compaction* to 5 discards the versions that are not visible at 5 or later: versions superseded at or
+//! before 5, and tombstones before 5 (the one at 5 stays until the next compaction, because a watch may still
+//! start there). It takes effect immediately. A *sweep* then frees the memory in slices, and its progress is
+//! not observable.
 //!
-//! A [`View`] is the store as it was, for one reference count: the shell evaluates it while the store goes on.
+//! A [`View`] is an immutable snapshot of the store that is cheap to take. The server reads from it while
+//! writes continue.
 //!
 //! | Modules | Job |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! The packed part of the key index: live keys with a single version, in a counted tree of prefix-compressed blocks.
+//! The packed part of the key index: live keys with a single version, in a counted tree of prefix-compressed
+//! blocks.
 //!
 //! Blocks are immutable, and small enough that a search scans one and an edit rewrites one.
 
@@ -13,7 +14,7 @@ use triomphe::ThinArc;
 
 /// A larger value stays in its record, because each read of a packed key copies it.
 const VALUE_BYTES_MAX: usize = 64;
-/// A block's header, and its place in the tree.
+/// The size of a block's header and of its slot in the tree.
 const BLOCK_OVERHEAD_BYTES: u64 = 80;
 const CORRUPT: &str = "a block of the key index is corrupt in memory";
 
@@ -26,12 +27,12 @@ pub(crate) fn is_packable(version: &Version<'_>) -> bool {
     !version.is_tombstone() && version.value.len() <= VALUE_BYTES_MAX
 }
 
-/// The size of some blocks.
+/// The total size of a set of blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PackedSize {
     pub(crate) keys: u64,
     pub(crate) memory_bytes: u64,
-    /// Of their keys and bodies without prefix compression.
+    /// The size of the keys and bodies without prefix compression.
     pub(crate) entry_bytes: u64,
 }
 
@@ -135,7 +136,7 @@ impl<'a> Cursor<'a> {
         self.entries.advance().expect(CORRUPT);
     }
 
-    /// Moves to the first key that is not below `key`. Returns how many keys it passed.
+    /// Moves to the first key at or after `key`. Returns the number of keys skipped.
     fn seek(&mut self, key: &[u8]) -> u64 {
         let mut passed = 0;
         while self.key().is_some_and(|current| current < key) {
@@ -164,7 +165,7 @@ impl Iterator for Cursor<'_> {
     }
 }
 
-/// Cuts entries, which come in key order, into blocks.
+/// Splits entries, which must be in key order, into blocks.
 pub(super) struct BlockWriter {
     entries: EntryWriter,
     /// A block ends once it has this size.
@@ -174,7 +175,8 @@ pub(super) struct BlockWriter {
 }
 
 impl Default for BlockWriter {
-    /// With the last entry and the header, most blocks then just fit the allocator's size class.
+    /// The target leaves room for the last entry and the header, so that most blocks just fit the allocator's
+    /// size class.
     fn default() -> BlockWriter {
         BlockWriter::new(block_bytes() - block_bytes() / 16)
     }
@@ -207,7 +209,7 @@ impl BlockWriter {
         }
     }
 
-    /// `resident_bytes` is that of all pushed versions.
+    /// `resident_bytes` is the total over all pushed versions.
     pub(super) fn finish(mut self, resident_bytes: u64) -> PackedKeys {
         self.end_block();
         let mut tree = Builder::default();
@@ -233,7 +235,7 @@ impl PackedKeys {
         self.blocks.summary()
     }
 
-    /// Of the blocks that may hold keys of `range`.
+    /// The size of the blocks that may hold keys of `range`.
     pub(super) fn size_around(&self, range: &KeyRange) -> PackedSize {
         let mut size = match range {
             KeyRange::Span { end, .. } if !range.is_empty() => self.blocks.summary_before(end),
@@ -275,7 +277,7 @@ impl PackedKeys {
         cursor
     }
 
-    /// The position of about every `stride`-th key, with the number of keys that it stands for.
+    /// Yields the position of about every `stride`-th key, with the number of keys that it represents.
     pub(super) fn sample(&self, stride: usize) -> impl Iterator<Item = (Position, usize)> {
         let keys_per_block = self.blocks.first().map_or(1, |block| block.0.header.header.count);
         let blocks = stride.div_ceil(keys_per_block);
@@ -293,7 +295,7 @@ impl PackedKeys {
             .skip_while(move |record| *record.key() < *start)
     }
 
-    /// Adds keys, which ascend, and rewrites each block once. Panics if one is already packed.
+    /// Inserts records sorted by key, rewriting each block once. Panics if a key is already packed.
     pub(super) fn insert_each(&mut self, mut records: &[RecordRef]) {
         self.resident_bytes += records.iter().map(RecordRef::resident_bytes).sum::<u64>();
         let mut body = Vec::new();
@@ -327,7 +329,8 @@ impl PackedKeys {
         }
     }
 
-    /// Removes those of `keys`, which ascend, that are packed, and passes them on. Rewrites each block once.
+    /// Removes each of the sorted `keys` that is packed, and calls `taken` with its record. Rewrites each
+    /// block once.
     pub(super) fn take_each(&mut self, mut keys: &[&[u8]], mut taken: impl FnMut(RecordRef)) {
         let mut taken_bytes = 0;
         let mut taken = |record: RecordRef| {

@@ -1,4 +1,4 @@
-//! Builds the values of a paged store from records that arrive with theirs, as in a snapshot or a backup.
+//! Builds the values of a paged store from loaded records, such as those of a snapshot or a backup.
 
 use super::files::{Files, IndexRun, ValueFile};
 use super::record::{External, Position, RecordRef};
@@ -22,13 +22,13 @@ pub struct Received {
 }
 
 impl Received {
-    /// The values before this revision need not be sent again. Values nearly always arrive in revision order. If one is
-    /// missing after all, the snapshot is rejected.
+    /// The values before this revision need not be sent again. Values nearly always arrive in revision order.
+    /// If one turns out to be missing, the snapshot is rejected.
     pub fn resume_revision(&self) -> i64 {
         self.values.iter().map(|value| value.position.0).fold(0, i64::max)
     }
 
-    /// Their total size.
+    /// The total size of the received values.
     pub fn size_bytes(&self) -> u64 {
         self.next_address
     }
@@ -67,7 +67,7 @@ impl Pager {
         (hash == stub.hash() as u64).then(|| RecordRef::stub(stub.header(), stub.key(), external))
     }
 
-    /// The record to index. If it is a stub, the value waits for `take_values`.
+    /// Returns the record to index. If it is a stub, the value is buffered until `take_values`.
     pub(crate) fn page(&mut self, record: &RecordRef) -> RecordRef {
         let indexed = self.values.indexed(record);
         if !indexed.is_loaded() {
@@ -77,12 +77,12 @@ impl Pager {
         indexed
     }
 
-    /// The stubs since the last call, and their values back to back.
+    /// Takes the stubs created since the last call, and their concatenated values.
     pub(crate) fn take_values(&mut self) -> (Vec<RecordRef>, Vec<u8>) {
         (std::mem::take(&mut self.stubs), std::mem::take(&mut self.bytes))
     }
 
-    /// `next_address` is a manifest's, if the files are those that it names.
+    /// Pass the manifest's `next_address` if the files come from a manifest.
     pub(crate) fn finish(
         self,
         values: Vec<ValueFile>,

@@ -1,9 +1,9 @@
-//! What a range read answers: count, filters, order, limit, in etcd's order of doing things.
+//! Evaluates a range read: count, filters, sorting and limit, in the same order as etcd.
 //!
-//! etcd first decides how many keys to *fetch*, then filters, sorts and cuts. Where it fetches everything and
-//! sorts by key, fetching only the page gives the same answer, so that is what happens here. One oddity can be seen
-//! by clients and is kept: with an order of NONE and a target other than the key, and no filters, the first
-//! `limit + 1` keys are taken first and only they are sorted.
+//! etcd first decides how many keys to *fetch*, then filters, sorts and truncates them. When it fetches
+//! everything and sorts by key, fetching only one page gives the same result, so this module does that. One
+//! quirk is visible to clients and is preserved: with order NONE, a target other than the key and no filters,
+//! only the first `limit + 1` keys are fetched and sorted.
 
 use super::key_index::Versions;
 use super::range_request::{RangeRequest, RangeResponse, SortOrder, SortTarget};
@@ -13,23 +13,24 @@ use super::view::{End, View};
 use crate::key_range::KeyRange;
 use std::cmp::Ordering;
 
-/// A sort compares a value with a dozen others: so many bytes of it take the time of a look at a key.
+/// A sort compares each value with about a dozen others, so this many bytes of a value cost as much as one
+/// key visit.
 const SORTED_BYTES_PER_LOOK: usize = 64;
-/// A step to the key before walks from the root: it takes the time of so many steps to the next one.
+/// The cost of a reverse step, which searches from the root, in forward steps.
 const LOOKS_BACKWARDS: u64 = 8;
 /// Keeps a small limit from causing a sort for every few keys.
 const SORTED_AT_ONCE: usize = 16;
 
 impl View {
-    /// Answers `request` as of `end`, which the caller has found readable; the newest state is, inside a transaction,
-    /// the one with its own writes.
+    /// Evaluates `request` as of `end`, which the caller has checked to be readable. Inside a transaction,
+    /// the newest state includes the transaction's own writes.
     pub(super) fn evaluate(&self, request: &RangeRequest, end: End) -> RangeResponse {
         let mut keys_left = u64::MAX;
         self.evaluate_within(request, end, &mut keys_left).expect("the values to sort were provided")
     }
 
-    /// As `evaluate`; `None` where it would look at more keys than are left to it, or must sort values that are not in
-    /// memory. Those it looked at are taken off.
+    /// Like `evaluate`, but deducts the visited keys from `keys_left`. Returns `None` if that budget runs
+    /// out, or if it must sort values that are not in memory.
     pub(super) fn evaluate_within(
         &self,
         request: &RangeRequest,
@@ -78,8 +79,8 @@ impl View {
         missing.map(|record| (record, usize::MAX)).collect()
     }
 
-    /// The keys that pass the filters, in key order (or against it, where that is the order asked for); no more
-    /// than the limit and one where the rest cannot matter. `None` where too many must be looked at.
+    /// Returns the keys that pass the filters, in key order (reversed for a descending sort by key). Returns
+    /// at most `limit + 1` if the rest cannot affect the result, and `None` if `keys_left` runs out.
     fn fetch(&self, request: &RangeRequest, end: End, keys_left: &mut u64) -> Option<Vec<RecordRef>> {
         let wanted = wanted(request);
         let most = if do_first_keys_suffice(request) { wanted } else { usize::MAX };
@@ -115,15 +116,16 @@ impl View {
         Some(found)
     }
 
-    /// How many keys of `range` were there as of `end`.
+    /// The number of live keys in `range` as of `end`.
     pub(super) fn count(&self, range: &KeyRange, end: End) -> u64 {
         let mut keys_left = u64::MAX;
         self.count_within(range, end, &mut keys_left).expect("no count looks at so many keys")
     }
 
-    /// As `count`; `None` where it would look at more keys and changes than are left. Of an older state it is today's
-    /// number, corrected by the changes since; where those are more than the keys, the keys are counted, and the dead
-    /// ones among them looked at.
+    /// Like `count`, but returns `None` if it would visit more than `keys_left` keys and changes.
+    ///
+    /// For an older revision, it corrects the current count by the later changes. If those outnumber the live
+    /// keys, it scans the range instead, including its deleted keys.
     fn count_within(&self, range: &KeyRange, end: End, keys_left: &mut u64) -> Option<u64> {
         let head = self.index.live_count(range);
         let Some(end) = end.filter(|(revision, _)| *revision <= self.revision) else { return Some(head) };
@@ -147,7 +149,7 @@ impl View {
     }
 }
 
-/// One more than the limit, to tell whether there are more.
+/// The limit plus one, to detect whether there are more keys.
 pub(super) fn wanted(request: &RangeRequest) -> usize {
     usize::try_from(request.limit)
         .ok()
@@ -159,7 +161,8 @@ fn do_first_keys_suffice(request: &RangeRequest) -> bool {
     request.target == SortTarget::Key || request.order == SortOrder::None && !request.has_filters()
 }
 
-/// The most records that `fetch` holds. A sort with a limit drops those that cannot be among the first.
+/// The maximum number of records that `fetch` holds. A sort with a limit drops those that cannot be in the
+/// result.
 pub(super) fn held_max(request: &RangeRequest) -> usize {
     match request.target {
         _ if do_first_keys_suffice(request) => wanted(request),
@@ -168,8 +171,9 @@ pub(super) fn held_max(request: &RangeRequest) -> usize {
     }
 }
 
-/// etcd answers `keys_only` from its key index, which knows no leases; but not under a sort by value, which reads the
-/// records: there the lease stays. So there the values are left out here.
+/// Builds the response. etcd serves `keys_only` from its key index, which has no leases. A sort by value
+/// reads the full records, however, so that response keeps the leases and this function strips only the
+/// values.
 fn answer(request: &RangeRequest, mut kvs: Vec<RecordRef>, more: bool, count: u64) -> RangeResponse {
     let keeps_leases = request.keys_only && request.target == SortTarget::Value;
     if keeps_leases {
@@ -192,7 +196,7 @@ pub(super) fn passes(request: &RangeRequest, record: &RecordRef) -> bool {
         && within(record.create_revision(), request.min_create_revision, request.max_create_revision)
 }
 
-/// For a stable sort: what is equal stays in key order, also where the order is descending.
+/// The comparator for a stable sort. Ties stay in key order, even when descending.
 fn order(order: SortOrder, target: SortTarget, left: &RecordRef, right: &RecordRef) -> Ordering {
     let ascending = match target {
         SortTarget::Key => left.key().cmp(right.key()),

@@ -1,35 +1,35 @@
-//! What a range read asks, and what it is answered: clients see both as they are (docs/etcd-notes.md#kv).
+//! The request and response of a range read. Both mirror etcd's API (docs/etcd-notes.md#kv).
 
 use super::RecordRef;
 use crate::key_range::KeyRange;
 
-/// Which keys, at which revision, in which order, how many.
+/// A request to read a range of keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeRequest {
-    /// The keys.
+    /// The keys to read.
     pub range: KeyRange,
-    /// At most so many; 0 for no limit. Applied after the filters.
+    /// The maximum number of keys to return, or 0 for no limit. Applied after the filters.
     pub limit: u64,
-    /// The revision to read at; 0 for the current one. Negative is kept: outside a txn it means current, inside a
-    /// txn on a compacted store it is *compacted*, as in etcd.
+    /// The revision to read at, or 0 for the current one. As in etcd, a negative revision means the current
+    /// one outside a txn, and fails as *compacted* inside a txn on a compacted store.
     pub revision: i64,
-    /// Order of the answer.
+    /// The sort direction.
     pub order: SortOrder,
-    /// What it is ordered by.
+    /// The field to sort by.
     pub target: SortTarget,
-    /// Read this member's state as it is, without asking the leader.
+    /// Read this member's local state without contacting the leader.
     pub serializable: bool,
-    /// Leave the values out.
+    /// Omit the values.
     pub keys_only: bool,
-    /// Only count.
+    /// Return only the count.
     pub count_only: bool,
-    /// Keep keys last changed at or after this; 0 for no bound. Negative values bound nothing.
+    /// The minimum mod revision of the returned keys. Zero or a negative value means no bound.
     pub min_mod_revision: i64,
-    /// Keep keys last changed at or before this; 0 for no bound.
+    /// The maximum mod revision of the returned keys, or 0 for no bound.
     pub max_mod_revision: i64,
-    /// Keep keys created at or after this; 0 for no bound.
+    /// The minimum create revision of the returned keys, or 0 for no bound.
     pub min_create_revision: i64,
-    /// Keep keys created at or before this; 0 for no bound.
+    /// The maximum create revision of the returned keys, or 0 for no bound.
     pub max_create_revision: i64,
 }
 
@@ -52,7 +52,7 @@ impl RangeRequest {
         }
     }
 
-    /// Whether it asks for keys of some revisions only.
+    /// Whether any revision filter is set.
     pub fn has_filters(&self) -> bool {
         [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
             .iter()
@@ -63,8 +63,8 @@ impl RangeRequest {
 /// etcd's `SortOrder`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortOrder {
-    /// As the index has them. With a target other than the key: ascending, but the limit is taken first (a quirk
-    /// of etcd that clients can see).
+    /// Key order. With a target other than the key, the result is ascending, but the limit is applied before
+    /// sorting (an etcd quirk that is visible to clients).
     None,
     /// Smallest first.
     Ascend,
@@ -87,26 +87,26 @@ pub enum SortTarget {
     Value,
 }
 
-/// The keys found.
+/// The result of a range read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeResponse {
-    /// In the order asked for. Empty where only the count was asked.
+    /// The records in the requested order. Empty for `count_only`.
     pub kvs: Vec<RecordRef>,
-    /// Values and leases are to be left out of the answer.
+    /// Whether values and leases must be omitted when the response is encoded.
     pub keys_only: bool,
-    /// More keys passed the filters than the limit let through.
+    /// Whether the limit excluded keys that passed the filters.
     pub more: bool,
-    /// Keys in the range at that revision, whatever the limit and the filters.
+    /// The number of keys in the range at that revision, ignoring the limit and the filters.
     pub count: u64,
 }
 
 /// Why a store cannot be read, or compacted, at a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionError {
-    /// It is below the compacted revision.
+    /// The revision is below the compacted revision.
     #[error("mvcc: required revision has been compacted")]
     Compacted,
-    /// It is above the current revision.
+    /// The revision is above the current revision.
     #[error("mvcc: required revision is a future revision")]
     Future,
 }

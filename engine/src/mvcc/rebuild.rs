@@ -1,4 +1,4 @@
-//! Builds a store from versions that come from a disk or a peer, and rejects any that no store could have held.
+//! Builds and validates a store from versions read from disk or received from a peer.
 
 use super::entries::{decode, decode_head};
 use super::history::{Change, History, Total};
@@ -11,35 +11,38 @@ use super::version::Version;
 use crate::cow_tree::Summary;
 use crate::ids::LeaseId;
 
-/// A store that counts to here is refused: none ever does, and additions below cannot overflow.
+/// Revisions from here on are rejected, so that the additions below cannot overflow. No real store reaches
+/// this limit.
 const REVISION_LIMIT: i64 = 1 << 62;
 
-/// What to make of versions that a store compacted where it is would have forgotten.
+/// How to handle versions that the compaction should have discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Forgotten {
-    /// None may be there: the store that they come from was swept.
+    /// Reject them, because the source store was swept.
     Refused,
-    /// What they come from may not have got round to forgetting them.
+    /// Skip them, because the source may not have removed them yet.
     LeftOut,
 }
 
-/// A store, and what else was seen of its versions on the way: another walk over all of them would take as long.
+/// A rebuilt store, with data collected while building it to avoid an equally expensive second pass.
 #[derive(Debug)]
 pub(crate) struct Rebuilt {
     pub(crate) store: Store,
-    /// The keys that are attached to a lease, as they are now.
+    /// The current versions of the keys that are attached to a lease.
     pub(crate) leased: Vec<RecordRef>,
 }
 
 impl Store {
-    /// The store at `revision`, compacted at `compacted`, that keeps exactly `records`, given in any order.
+    /// Builds a store at `revision`, compacted at `compacted`, that retains exactly `records`, given in any
+    /// order.
     pub fn from_records(revision: i64, compacted: i64, records: Vec<RecordRef>) -> Result<Store, String> {
         rebuild(revision, compacted, records.into_iter().collect(), Forgotten::Refused)
             .map(|rebuilt| rebuilt.store)
     }
 
-    /// Moves the revision on without a change, and compacts there: whoever read further in another history of this store
-    /// takes no revision for one that it knows. `None`, and nothing is changed, where the revision would be too large.
+    /// Advances the revision without any change and compacts at the new one, so that a client that has seen
+    /// later revisions of another history cannot confuse the two. Returns `None` and changes nothing if the
+    /// revision would be too large.
     pub(crate) fn skip_revisions(&mut self, by: u64) -> Option<()> {
         let revision = self.revision().checked_add_unsigned(by)?;
         if revision >= REVISION_LIMIT {
@@ -51,7 +54,7 @@ impl Store {
     }
 }
 
-/// The store at `revision`, compacted at `compacted`, that has these versions.
+/// Builds a store at `revision`, compacted at `compacted`, from `records`.
 pub(crate) fn rebuild(
     revision: i64,
     compacted: i64,
@@ -78,19 +81,19 @@ pub(crate) fn rebuild(
     Ok(rebuilt)
 }
 
-/// Takes versions in the order of key and position.
+/// Builds a store from versions sorted by key and position.
 struct StoreBuilder {
     rebuilt: Rebuilt,
     forgotten: Forgotten,
     index: IndexBuilder,
-    /// With their positions, because reading one from its record is a cache miss.
+    /// Each position is stored inline, because reading it from the record is a cache miss.
     changes: Vec<(Position, Change)>,
-    /// Of the last version.
+    /// The key of the last version added.
     key: Vec<u8>,
     position: Option<Position>,
     /// The encoded body of that key's last version before the compacted revision, or empty.
     older: Vec<u8>,
-    /// Its later versions.
+    /// That key's later versions.
     versions: Vec<RecordRef>,
 }
 
@@ -152,7 +155,7 @@ impl StoreBuilder {
 }
 
 impl Rebuilt {
-    /// Validates and counts a kept version.
+    /// Validates a retained version and adds it to the totals.
     fn add(
         &mut self,
         version: &Version<'_>,
@@ -191,7 +194,7 @@ fn check(
     if main < 2 || main > revision {
         return Err("mod revision is out of range");
     }
-    // Of a key whose earlier versions were forgotten nothing is known but that it lived.
+    // If a key's earlier versions were compacted, there is no previous version to check against.
     let unknown = before.is_none() && main <= compacted;
     let live = before.filter(|before| !before.is_tombstone());
     let sound = if record.is_tombstone() {
@@ -207,9 +210,9 @@ fn check(
     if sound { Ok(()) } else { Err("key version is inconsistent with the previous one") }
 }
 
-/// I2: every revision after the compacted one has its changes, numbered from 0 without a gap. Of those of the compacted
-/// revision itself some may be missing, or all: a revision that was moved on without a change is compacted at once, and
-/// old releases of etcd forget the tombstones of that revision.
+/// Checks invariant I2: every revision after the compacted one has changes, numbered from 0 without gaps.
+/// Some or all changes of the compacted revision itself may be missing, because `skip_revisions` compacts at
+/// a revision without changes, and because old etcd releases drop the tombstones of that revision.
 fn check_order(history: &[(Position, Change)], revision: i64, compacted: i64) -> Result<(), String> {
     let of_compacted = history.partition_point(|((main, _), _)| *main <= compacted);
     if let Some(pair) = history[..of_compacted].windows(2).find(|pair| pair[0].0 == pair[1].0) {

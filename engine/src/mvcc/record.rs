@@ -1,7 +1,8 @@
 //! One version of one key, in one allocation.
 //!
-//! Keys and values arrive as slices of large buffers, which a record must not keep alive, so it copies them. A record is
-//! either *loaded* and holds its value, or a *stub* that holds the value's address and checksums (see `values`).
+//! Keys and values arrive as slices of large buffers, which a record must not keep alive, so it copies them.
+//! A record is either *loaded* and holds its value, or a *stub* that holds the value's address and checksums
+//! (see `values`).
 //!
 //! ```text
 //!   loaded   key | value | version, age, lease                                  | tail length
@@ -17,17 +18,18 @@ use std::fmt;
 use triomphe::ThinArc;
 use twox_hash::XxHash3_128;
 
-/// What a version counts for besides its key and value, in bytes. It is the same on every member.
+/// The bytes charged per version in addition to its key and value. It is the same on every member.
 pub const RECORD_OVERHEAD_BYTES: u64 = 96;
 
 /// Set in the last byte of a stub.
 const STUB: u8 = 0x80;
-/// Set in `Stored::key_length` of a tombstone, so that counting live keys reads only the start of each record.
+/// Set in `Stored::key_length` of a tombstone, so that counting live keys reads only the start of each
+/// record.
 const TOMBSTONE: u32 = 1 << 31;
 /// Five varints, the digest and the length.
 const TAIL_BYTES_MAX: usize = 5 * 10 + Digest::BYTES + 1;
 
-/// Main and sub revision: the order of all changes.
+/// A main and a sub revision, which totally order all changes.
 pub(crate) type Position = (i64, u32);
 
 /// The fixed part of a record.
@@ -45,7 +47,7 @@ pub struct RecordHeader {
     pub lease: LeaseId,
 }
 
-/// What a stub knows about its value.
+/// A stub's description of its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct External {
     pub(crate) address: u64,
@@ -60,7 +62,7 @@ pub(crate) struct Digest {
     pub(crate) content_hash: u128,
     /// CRC-32C of the value.
     pub(crate) value_crc: u32,
-    /// Shows a flipped bit in the stub's copy of the key.
+    /// Detects a flipped bit in the stub's copy of the key.
     pub(crate) key_parity: u8,
 }
 
@@ -91,7 +93,7 @@ struct Stored {
     key_length: u32,
 }
 
-/// One version of one key, or its tombstone: shared, immutable, as large as a pointer.
+/// One version of one key, or a tombstone. It is immutable, reference-counted and pointer-sized.
 #[derive(Clone)]
 pub struct RecordRef(ThinArc<Stored, u8>);
 
@@ -105,7 +107,7 @@ fn varint(tail: &mut &[u8]) -> u64 {
 }
 
 impl RecordRef {
-    /// Copies `key` and `value`. Panics above 2 GiB of key: no request is that large.
+    /// Copies `key` and `value`. Panics if the key is 2 GiB or larger, which no request can be.
     pub fn new(header: RecordHeader, key: &[u8], value: &[u8]) -> RecordRef {
         RecordRef::build(header, key, value, None)
     }
@@ -144,13 +146,13 @@ impl RecordRef {
         RecordRef(record)
     }
 
-    /// The end of a generation of `key`.
+    /// Creates a tombstone, which ends a generation of `key`.
     pub fn tombstone(mod_revision: i64, sub: u32, key: &[u8]) -> RecordRef {
         let lease = LeaseId(0);
         RecordRef::new(RecordHeader { create_revision: 0, mod_revision, sub, version: 0, lease }, key, &[])
     }
 
-    /// The same version, its value empty.
+    /// Returns a copy with an empty value.
     pub fn without_value(&self) -> RecordRef {
         RecordRef::new(self.header(), self.key(), &[])
     }
@@ -182,12 +184,12 @@ impl RecordRef {
         self.0.slice[self.0.slice.len() - 1]
     }
 
-    /// The key followed by the value, if any; and the tail.
+    /// Splits the record into its content (the key followed by the value, if any) and its tail.
     fn split(&self) -> (&[u8], &[u8]) {
         self.0.slice.split_at(self.0.slice.len() - usize::from(self.last_byte() & !STUB))
     }
 
-    /// Everything but key and value.
+    /// All fields except the key and the value.
     pub fn header(&self) -> RecordHeader {
         let (Stored { mod_revision, sub, .. }, mut tail) = (*self.stored(), self.split().1);
         let [version, age, lease] = [(); 3].map(|()| varint(&mut tail).cast_signed());
@@ -243,7 +245,7 @@ impl RecordRef {
         self.stored().sub
     }
 
-    /// Main and sub revision: the order of all changes.
+    /// The main and sub revision, which totally order all changes.
     pub fn position(&self) -> (i64, u32) {
         (self.mod_revision(), self.sub())
     }
@@ -263,7 +265,7 @@ impl RecordRef {
         self.stored().key_length & TOMBSTONE != 0
     }
 
-    /// What this version counts for in the size of the state, in bytes.
+    /// This version's contribution to the size of the state, in bytes.
     pub fn size_bytes(&self) -> u64 {
         RECORD_OVERHEAD_BYTES + (self.key().len() + self.value_bytes()) as u64
     }
@@ -277,8 +279,8 @@ impl RecordRef {
         self.external().map_or_else(|| XxHash3_128::oneshot(self.split().0), |stub| stub.digest.content_hash)
     }
 
-    /// The hash of this version: of the hash of key and value (`xxh3-128`) and all of the header, each field
-    /// little-endian and of fixed width.
+    /// The hash of this version. It covers the content hash of the key and value (`xxh3-128`) and all header
+    /// fields, each encoded as fixed-width little-endian.
     pub fn hash(&self) -> u128 {
         version_hash(&self.header(), self.key(), self.content_hash())
     }

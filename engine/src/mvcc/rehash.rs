@@ -1,7 +1,7 @@
-//! The hash of a store from all of its versions anew.
+//! Recomputes the hash of a store from all its versions.
 //!
-//! The store adds and subtracts as versions come and go, and never looks at them again. A bit that has changed in memory
-//! shows only here.
+//! The store updates its hash incrementally and never rereads a version, so only a recomputation detects a
+//! bit flip in memory.
 
 use super::hash;
 use super::history::Total;
@@ -11,12 +11,12 @@ use super::version::Version;
 use super::view::View;
 use crate::cow_tree::Summary;
 
-/// Adds versions up for whoever goes through all of a store.
+/// Accumulates the hash during a full traversal of a store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recount(Total);
 
 impl Recount {
-    /// A version that is logically kept: each of them once, in any order.
+    /// Adds a logically retained version. Each must be added exactly once, in any order.
     pub(crate) fn add(&mut self, record: &RecordRef) {
         self.add_version(&Version::of(record));
     }
@@ -26,13 +26,13 @@ impl Recount {
         self.0.hash = self.0.hash.wrapping_add(u128::from(!version.is_key_intact()));
     }
 
-    /// What `Store::hash` should have been at this view, once all were added.
+    /// The expected `Store::hash` at this view, once all versions have been added.
     pub(crate) fn hash(&self, view: &View) -> u128 {
         hash::of_state(self.0, view.revision(), view.compacted_revision())
     }
 }
 
-/// Works a piece at a time.
+/// Recomputes a store's hash in steps.
 #[derive(Clone, Debug)]
 pub struct Rehash {
     view: View,
@@ -41,12 +41,12 @@ pub struct Rehash {
 }
 
 impl Rehash {
-    /// Of the store as this view has it.
+    /// Starts hashing the store as of `view`.
     pub fn begin(view: View) -> Rehash {
         Rehash { versions: view.kept_versions(), view, recount: Recount::default() }
     }
 
-    /// Looks at so many keys. What `Store::hash` should have been, once all were looked at.
+    /// Hashes up to `keys_max` more keys. Returns the expected `Store::hash` once all keys are done.
     pub fn go_on(&mut self, keys_max: usize) -> Option<u128> {
         self.versions.visit(keys_max, u64::MAX, |version| self.recount.add_version(version));
         self.versions.is_done().then(|| self.recount.hash(&self.view))
@@ -60,7 +60,7 @@ mod tests {
     use crate::mvcc::Store;
 
     #[test]
-    fn pieces_of_any_size_come_to_the_same() {
+    fn hash_is_independent_of_step_size() {
         let mut store = Store::new();
         for number in 0_u8..100 {
             let mut write = store.write();

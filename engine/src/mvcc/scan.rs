@@ -1,7 +1,8 @@
-//! A Range in pieces: what is too large to be answered at once is found a few keys at a time.
+//! Evaluates a large range incrementally, a few keys at a time.
 //!
-//! A scan holds a view and a place in it, and no records, so an answer of a million keys costs the memory of the piece
-//! that is being sent. Only ranges in the order of their keys can be scanned; another order must see all keys first.
+//! A scan holds a view and a position in it, but no records, so a response of a million keys needs memory
+//! only for the chunk being sent. Only ranges sorted by key can be scanned, because any other order needs all
+//! keys first.
 
 use super::key_index::Versions;
 use super::range::{passes, visible};
@@ -12,24 +13,24 @@ use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// Looked at in one go by a scan of its own.
+/// The batch size for the internal scan of `has_more`.
 const KEYS_AT_ONCE: usize = 1024;
 
-/// See the module.
+/// A cursor over the result of a range that is sorted by key.
 #[derive(Clone, Debug)]
 pub struct Scan {
     view: View,
     request: RangeRequest,
     end: End,
     place: Place,
-    /// Records that may still be found.
+    /// The number of records that the limit still allows.
     left: u64,
 }
 
 #[derive(Clone, Debug)]
 enum Place {
     Start,
-    /// Behind this key, in the order of the scan.
+    /// After this key, in scan order.
     Behind(Bytes),
     /// The request's limit was reached at this key.
     Full(Bytes),
@@ -37,10 +38,10 @@ enum Place {
 }
 
 impl View {
-    /// Begins a scan; `None` where the request asks for another order than that of the keys, or only for a count.
+    /// Begins a scan. Returns `None` if the request is not sorted by key or is `count_only`.
     ///
     /// # Errors
-    /// As `range`: a revision that is compacted or in the future.
+    /// Fails like `range` if the revision is compacted or in the future.
     pub fn scan(&self, request: &RangeRequest) -> Result<Option<Scan>, RevisionError> {
         Ok(self.scan_until(request, self.readable(request.revision)?))
     }
@@ -55,8 +56,8 @@ impl View {
 }
 
 impl Scan {
-    /// Looks at this many keys at most, and answers those of them that the request asks for, in its order. None found
-    /// does not mean that there are no more.
+    /// Visits at most `keys_max` keys, and returns those that match the request, in the requested order. An
+    /// empty result does not mean that the scan is done.
     pub fn next_keys(&mut self, keys_max: usize) -> Vec<RecordRef> {
         let range = match (&self.place, self.request.order) {
             (Place::End | Place::Full(_), _) => return Vec::new(),
@@ -91,12 +92,12 @@ impl Scan {
         found
     }
 
-    /// Whether everything has been found that the request asks for.
+    /// Whether all requested records have been returned.
     pub fn is_done(&self) -> bool {
         matches!(self.place, Place::End | Place::Full(_))
     }
 
-    /// Whether there are more keys than the limit of the request let through. Of a scan that is done.
+    /// Whether the request's limit excluded any keys. Panics unless the scan is done.
     pub fn has_more(&self) -> bool {
         assert!(self.is_done(), "a scan that goes on has more, or has not: nobody knows");
         let Place::Full(key) = &self.place else { return false };
@@ -114,13 +115,13 @@ impl Scan {
         self.view.count(&self.request.range, self.end)
     }
 
-    /// What is scanned for.
+    /// The request being scanned.
     pub fn request(&self) -> &RangeRequest {
         &self.request
     }
 }
 
-/// The part of a range behind a key of it.
+/// The part of `range` after `key`, which must be in it.
 fn after(range: &KeyRange, key: &[u8]) -> KeyRange {
     let mut start = Vec::with_capacity(key.len() + 1);
     start.extend_from_slice(key);
@@ -132,7 +133,7 @@ fn after(range: &KeyRange, key: &[u8]) -> KeyRange {
     }
 }
 
-/// The part of a range before a key of it.
+/// The part of `range` before `key`, which must be in it.
 fn before(range: &KeyRange, key: &Bytes) -> KeyRange {
     KeyRange::Span { start: Bytes::copy_from_slice(range.start()), end: key.clone() }
 }

@@ -1,4 +1,4 @@
-//! The one writable store: what is in it, and forgetting. `write` is how something gets in.
+//! The writable store and its compaction. See `write` for puts and deletes.
 
 use super::hash;
 use super::history::{History, Total};
@@ -20,22 +20,23 @@ const KEYS_PER_SWEPT_CHANGE: u64 = 8;
 #[derive(Clone)]
 pub struct Store {
     pub(super) current: View,
-    /// The versions that are logically kept, added up.
+    /// The total of all logically retained versions.
     pub(crate) kept: Total,
-    /// The size of those that are the present state of a live key.
+    /// The total size of the current versions of the live keys.
     pub(super) live_bytes: u64,
     /// The number of changes after the compacted revision.
     pub(crate) uncompacted_changes: u64,
-    /// The compacted revision before the last compaction. Member-local, as `sweep`.
+    /// The compacted revision before the last compaction. Member-local, like `sweep`.
     compacted_before: i64,
-    /// Where the physical work of compaction goes on. Member-local: in no answer, hash or snapshot.
+    /// The position at which physical compaction continues. Member-local, so it affects no response, hash or
+    /// snapshot.
     sweep: Option<(i64, u32)>,
-    /// Versions whose memory that work gave back. Member-local, too.
+    /// The number of versions that sweeps have freed. Member-local.
     swept: u64,
     /// Where the packing that follows a sweep continues, and `swept` when it last started. Member-local.
     packing: Option<Arc<[u8]>>,
     swept_before_packing: u64,
-    /// What that has not given back yet, at most. Member-local, as `sweep`.
+    /// An upper bound on the compacted bytes that the sweep has not freed yet. Member-local.
     forgotten_bytes: u64,
 }
 
@@ -52,7 +53,7 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// An empty store, at revision 1 as etcd's is.
+    /// Creates an empty store at revision 1, as in etcd.
     pub fn new() -> Store {
         let (index, history, values) = (KeyIndex::default(), History::default(), Values::default());
         let current = View { index, history, values, revision: 1, compacted: -1 };
@@ -71,55 +72,56 @@ impl Store {
         }
     }
 
-    /// The main revision of the last change; 1 where there was none.
+    /// The main revision of the last change, or 1 if there was none.
     pub fn revision(&self) -> i64 {
         self.current.revision
     }
 
-    /// The oldest readable revision; −1 where nothing was ever compacted.
+    /// The oldest readable revision, or -1 if the store was never compacted.
     pub fn compacted_revision(&self) -> i64 {
         self.current.compacted
     }
 
-    /// The store as it is now, never to change.
+    /// Returns an immutable snapshot of the current state.
     pub fn view(&self) -> View {
         self.current.clone()
     }
 
-    /// The store as it is now, for reads of the moment (see `View` for what can be asked).
+    /// Borrows the current state for immediate reads (see `View`).
     pub fn current(&self) -> &View {
         &self.current
     }
 
-    /// Reads outside a transaction, as `View::range`.
+    /// Reads outside a transaction. See `View::range`.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, RevisionError> {
         self.current.range(request)
     }
 
-    /// The key as it is, where it is there.
+    /// The current version of `key`, if it exists.
     pub fn get(&self, key: &[u8]) -> Option<RecordRef> {
         self.current.get(key)
     }
 
-    /// The key as main revision `revision` left it, as `View::get_at`.
+    /// The version of `key` at main revision `revision`. See `View::get_at`.
     pub fn get_at(&self, key: &[u8], revision: i64) -> Option<RecordRef> {
         self.current.get_at(key, revision)
     }
 
-    /// The changes of main revision `revision` and later, as `View::history_from`.
+    /// The changes of main revision `revision` and later. See `View::history_from`.
     pub fn history_from(&self, revision: i64) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.current.history_from(revision)
     }
 
-    /// The size in bytes of everything logically kept, alike on every member.
+    /// The size in bytes of all logically retained versions. It is the same on every member.
     pub fn state_bytes(&self) -> u64 {
         self.kept.bytes
     }
 
-    /// The versions that a compaction at this revision would keep, and those of them that count towards the quota and the memory budget.
+    /// The versions that a compaction at this revision would keep, and those of them that count towards the
+    /// quota and the memory budget.
     ///
-    /// The tombstones of the compacted revision do not count. Only a later compaction removes them, and that needs a later
-    /// revision, so they must not prevent writes.
+    /// The tombstones of the compacted revision do not count. Only a later compaction removes them, and that
+    /// needs a later revision, so they must not prevent writes.
     pub(crate) fn totals_at(&self, revision: i64) -> [Total; 2] {
         let (history, compacted, mut kept) = (&self.current.history, self.compacted_revision(), self.kept);
         if revision > compacted {
@@ -139,18 +141,18 @@ impl Store {
         &mut self.current.values
     }
 
-    /// The size in bytes of the present state of the live keys, alike on every member.
+    /// The size in bytes of the current versions of the live keys. It is the same on every member.
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
 
-    /// How much memory compactions have made forgotten that is not given back yet, at most, in bytes: 0 where the physical
-    /// work is done. Not alike on all members.
+    /// An upper bound on the compacted bytes that have not been freed yet, or 0 once the sweep is done. It
+    /// differs between members.
     pub fn forgotten_bytes(&self) -> u64 {
         self.forgotten_bytes
     }
 
-    /// How many versions compactions have given back the memory of, since this store was made.
+    /// The number of versions that compactions have freed since this store was created.
     pub fn swept(&self) -> u64 {
         self.swept
     }
@@ -160,7 +162,7 @@ impl Store {
         hash::of_state(self.kept, self.revision(), self.compacted_revision())
     }
 
-    /// The same hash, from every version anew: slow, for checks.
+    /// Recomputes `hash` from all versions. This is slow and meant for checks.
     pub fn hash_from_scratch(&self) -> u128 {
         Rehash::begin(self.view()).go_on(usize::MAX).expect("no store has so many keys")
     }
@@ -170,7 +172,7 @@ impl Store {
         self.sweep.is_some() || self.packing.is_some()
     }
 
-    /// Makes `revision` the oldest readable one, at once. Memory is given back by `compact_slice`.
+    /// Makes `revision` the oldest readable one, effective immediately. `compact_slice` frees the memory.
     pub fn compact(&mut self, revision: i64) -> Result<(), RevisionError> {
         if revision <= self.compacted_revision() {
             probe!("compaction_refused");
@@ -191,19 +193,19 @@ impl Store {
         Ok(())
     }
 
-    /// The store as it was before the last compaction: until `compact_slice` is called all of that is still there.
+    /// A view of the store before the last compaction. It is complete only until `compact_slice` is called.
     pub fn before_compaction(&self) -> View {
         View { compacted: self.compacted_before, ..self.view() }
     }
 
-    /// Frees the memory of compacted versions, and then packs the keys that have no history left. Examines up to `most`
-    /// changes and as many keys. Returns whether there is more to do.
+    /// Frees the memory of compacted versions, and then packs the keys that have no history left. Examines up
+    /// to `most` changes and as many keys. Returns whether there is more to do.
     pub fn compact_slice(&mut self, most: usize) -> bool {
         let was_sweeping = self.is_sweeping();
         self.sweep_slice(most) || was_sweeping && self.pack_slice(most)
     }
 
-    /// In key order, because packing each key as the sweep passes it takes a dozen cache misses.
+    /// Packs in key order, because packing each key as the sweep passes it takes a dozen cache misses.
     fn pack_slice(&mut self, keys_max: usize) -> bool {
         self.start_packing_if_due();
         if let Some(start) = &self.packing {
@@ -244,7 +246,8 @@ impl Store {
                 self.current.history.drop_change(position);
                 self.swept += 1;
             } else if change.previous.as_ref().filter(forgotten).is_some() {
-                // After a large delete, the changes of the compacted revision would keep all deleted keys in memory.
+                // After a large delete, the changes of the compacted revision would keep all deleted keys in
+                // memory.
                 self.current.history.forget_previous(position);
             }
             position.1 += 1;

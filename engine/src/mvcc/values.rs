@@ -1,4 +1,5 @@
-//! Where a store's values are: in their records, in a write buffer or in a file. See [`crate::storage`] for the design.
+//! Locates a store's values, which are in their records, in a write buffer or in a file. See
+//! [`crate::storage`] for the design.
 
 use super::buffer::{Buffer, Buffered};
 use super::files::{FileChanges, Files};
@@ -21,13 +22,13 @@ pub struct Values {
     provided: Option<Arc<Provided>>,
 }
 
-/// Where a value is on disk.
+/// The location of a value on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Location {
     /// The number of a value file.
     pub file: u64,
-    /// In that file.
+    /// The byte offset in that file.
     pub offset: u64,
 }
 
@@ -54,7 +55,7 @@ pub(crate) type Need = (RecordRef, usize);
 #[derive(Debug)]
 pub struct Missing {
     values: Values,
-    /// From `done` on, stubs.
+    /// The records from index `done` on are stubs.
     records: Vec<RecordRef>,
     lengths: Vec<usize>,
     done: usize,
@@ -62,12 +63,12 @@ pub struct Missing {
 }
 
 impl Missing {
-    /// Where to find them.
+    /// The `Values` in which to locate the missing values.
     pub fn values(&self) -> &Values {
         &self.values
     }
 
-    /// The memory that they will take.
+    /// The memory that the values will take once loaded.
     pub fn size_bytes(&self) -> usize {
         self.lengths.iter().sum()
     }
@@ -83,13 +84,13 @@ impl Missing {
         &mut self.records[self.done..]
     }
 
-    /// The values before the first one that is still pending. `None` if there are none.
+    /// Returns the values loaded before the first pending one, or `None` if there are none.
     pub fn finish_early(mut self) -> Option<Provided> {
         self.pending();
         (self.done > 0).then_some(self.provided)
     }
 
-    /// Panics if any record is pending.
+    /// Returns the loaded values. Panics if any record is pending.
     pub fn finish(mut self) -> Provided {
         assert!(self.pending().is_empty(), "not all missing values were loaded");
         self.provided
@@ -139,7 +140,7 @@ impl Values {
             .or_else(|| self.sealed().iter().find_map(|buffer| buffer.loaded(position)))
     }
 
-    /// `None` if no file of this view holds the stub's value.
+    /// Locates a stub's value on disk. Returns `None` if no file of this view holds it.
     pub fn locate(&self, stub: &RecordRef) -> Option<Location> {
         let (files, external) = (self.files.as_ref()?, stub.external()?);
         let file = &files.values[files.file_index(external.address)?];
@@ -170,7 +171,7 @@ impl Values {
         known.get(..length)
     }
 
-    /// `None` if there are no needs.
+    /// Returns `None` if `needs` is empty.
     pub(crate) fn missing(&self, needs: Vec<Need>) -> Option<Missing> {
         let needs =
             needs.into_iter().map(|(record, bytes_max)| (bytes_max.min(record.value_bytes()), record));
@@ -196,7 +197,7 @@ impl Values {
         }
     }
 
-    /// False if the update does not apply to these files.
+    /// Returns false if the update does not apply to these files.
     pub(crate) fn update(&mut self, update: FileChanges) -> bool {
         let Some(files) = &mut self.files else { return false };
         let is_applied = Arc::make_mut(files).apply(update);
@@ -217,7 +218,7 @@ impl fmt::Debug for Values {
     }
 }
 
-/// Values are the clients' secrets.
+/// Omits the values, which may be secret.
 impl fmt::Debug for Provided {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Provided({} values)", self.prefixes.len())

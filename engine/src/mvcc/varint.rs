@@ -1,4 +1,5 @@
-//! Protobuf varints for records and index entries. prost's functions are not inlined, which shows in every profile of the index.
+//! Protobuf varints for records and index entries. prost's functions are not inlined, which shows in every
+//! profile of the index.
 
 #[inline(always)]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
@@ -9,7 +10,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// `None` if the bytes end first, or the varint has more than ten.
+/// Returns `None` if the varint is truncated or longer than ten bytes.
 #[inline(always)]
 pub(super) fn varint(from: &mut &[u8]) -> Option<u64> {
     let mut byte = *from.split_off_first()?;

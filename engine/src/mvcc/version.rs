@@ -44,7 +44,7 @@ impl Version<'_> {
         RECORD_OVERHEAD_BYTES + (self.key.len() + self.value.len()) as u64
     }
 
-    /// False if a bit of a stub's key has changed, which `hash` does not show.
+    /// Returns false if a bit of a stub's key has flipped, which `hash` does not detect.
     pub(crate) fn is_key_intact(&self) -> bool {
         self.external.is_none_or(|external| external.digest.key_parity == key_parity(self.key))
     }

@@ -1,7 +1,7 @@
-//! A state of the store, never to change: what reads are made on.
+//! An immutable snapshot of the store, on which reads are evaluated.
 //!
-//! A view shares its trees with the store it was taken from, and costs a few reference counts. The store copies what
-//! it changes while views of it live; a view kept for long keeps the memory of what was there.
+//! A view shares its trees with the store, and costs a few reference counts. While views exist, the store
+//! copies the nodes that it changes, so a long-lived view keeps old data in memory.
 
 use super::hash::{is_kept, of_state};
 use super::history::History;
@@ -15,16 +15,16 @@ use bytes::Bytes;
 use itertools::Itertools;
 use std::fmt;
 
-/// A read sees the changes before this position; `None` where it sees all of them.
+/// A read sees the changes before this position, or all changes if `None`.
 pub(super) type End = Option<(i64, u32)>;
 
-/// Where the main revision ends that a request names; 0 and below name the newest state.
+/// The end position of a requested revision. Zero and negative revisions mean the newest state.
 pub(super) fn end_of(revision: i64) -> End {
     (revision > 0).then(|| (revision.saturating_add(1), 0))
 }
 
-/// A read that a transaction makes between its writes, and that is evaluated once it is done: what it sees ends at a
-/// position within the transaction's revision.
+/// A read between a transaction's writes that is deferred until the transaction has finished. It sees the
+/// changes up to a position within the transaction's revision.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LaterRange {
     pub(super) request: RangeRequest,
@@ -35,7 +35,7 @@ pub(crate) struct LaterRange {
 #[derive(Clone)]
 pub struct View {
     pub(super) index: KeyIndex,
-    /// Changes from the compacted revision on; more where the memory of forgotten ones is not yet given back.
+    /// The changes from the compacted revision on, and older ones that have not been swept yet.
     pub(super) history: History,
     pub(crate) values: Values,
     pub(super) revision: i64,
@@ -49,18 +49,19 @@ impl fmt::Debug for View {
 }
 
 impl View {
-    /// The main revision of the last change; 1 where there was none.
+    /// The main revision of the last change, or 1 if there was none.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The oldest readable revision; −1 where nothing was ever compacted.
+    /// The oldest readable revision, or -1 if the store was never compacted.
     pub fn compacted_revision(&self) -> i64 {
         self.compacted
     }
 
-    /// The store hash as of an earlier revision, and what it would be if the store were also compacted there. `kept` is the
-    /// store's total. It takes time in proportion to the later changes. `None` if the revision is not readable.
+    /// The store hash as of an earlier revision, and what it would be if the store were also compacted there.
+    /// `kept` is the store's total. It takes time in proportion to the later changes. `None` if the revision
+    /// is not readable.
     pub(crate) fn hashes_at(&self, mut kept: super::Total, revision: i64) -> Option<(u128, u128)> {
         if !(self.compacted.max(1)..=self.revision).contains(&revision) {
             return None;
@@ -96,7 +97,7 @@ impl View {
         self.missing_for_sort(&later.request, later.end)
     }
 
-    /// How many keys are there.
+    /// The number of live keys.
     pub fn keys(&self) -> u64 {
         self.live_count(&KeyRange::From(Bytes::new()))
     }
@@ -106,17 +107,17 @@ impl View {
         self.index.live_count(range)
     }
 
-    /// Reads outside a transaction: a revision of 0 or less is the current one.
+    /// Reads outside a transaction. A revision of 0 or less means the current one.
     ///
     /// # Errors
-    /// A revision that is compacted or in the future.
+    /// Fails if the revision is compacted or in the future.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, RevisionError> {
         let end = self.readable(request.revision)?;
         Ok(self.evaluate(request, end))
     }
 
-    /// As `range`, where that takes no more than `keys_left` looks at a key; they are taken off it. `None` where it
-    /// takes more: such a range is better found elsewhere, or in pieces (`scan`).
+    /// Like `range`, but visits at most `keys_left` keys and deducts them from it. Returns `None` if the
+    /// range needs more, in which case it should be evaluated on another thread or incrementally (`scan`).
     pub fn small_range(
         &self,
         request: &RangeRequest,
@@ -128,7 +129,7 @@ impl View {
         }
     }
 
-    /// Where the revision ends that a request names.
+    /// Checks that a requested revision is readable, and returns its end position.
     pub(super) fn readable(&self, revision: i64) -> Result<End, RevisionError> {
         if revision > self.revision {
             return Err(RevisionError::Future);
@@ -139,12 +140,13 @@ impl View {
         Ok(end_of(revision))
     }
 
-    /// The key as it is, where it is there.
+    /// The current version of `key`, if it exists.
     pub fn get(&self, key: &[u8]) -> Option<RecordRef> {
         self.index.get(key)?.live().cloned()
     }
 
-    /// The keys of `range` as they are, in order; the time for each is bounded (see `KeyIndex::iter_live`).
+    /// Iterates over the live keys of `range` in order. Each step takes bounded time (see
+    /// `KeyIndex::iter_live`).
     pub(crate) fn live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = RecordRef> {
         let (one, several) = match range {
             KeyRange::One(key) => (self.get(key), None),
@@ -153,12 +155,13 @@ impl View {
         one.into_iter().chain(several.into_iter().flatten())
     }
 
-    /// The range as the transaction saw it that has made the newest revision of this view (or nothing at all).
+    /// Evaluates a deferred range. This view must be the state right after the range's transaction.
     pub(crate) fn later_range(&self, later: &LaterRange) -> RangeResponse {
         self.evaluate(&later.request, later.end)
     }
 
-    /// The key as main revision `revision` left it. `None` where it was not there, or that is compacted away.
+    /// The version of `key` at main revision `revision`. Returns `None` if the key did not exist then or the
+    /// revision is compacted.
     pub fn get_at(&self, key: &[u8], revision: i64) -> Option<RecordRef> {
         if revision < self.compacted {
             return None;
@@ -172,7 +175,8 @@ impl View {
         self.index.get(key)?.live_before(end).filter(|record| record.position() == (main, sub)).cloned()
     }
 
-    /// The changes of main revision `revision` and later, in order; those before the compacted revision are gone.
+    /// Iterates over the changes of main revision `revision` and later, excluding those before the compacted
+    /// revision.
     pub fn history_from(&self, revision: i64) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.history.iter_from((revision.max(self.compacted), 0)).map(|change| &change.record)
     }
@@ -185,25 +189,27 @@ impl View {
         self.history.iter_from(position).map(|change| (&change.record, change.superseded()))
     }
 
-    /// How many changes were made after main revision `revision`; those before the compacted revision are gone.
+    /// The number of changes after main revision `revision`, excluding those before the compacted revision.
     pub fn changes_since(&self, revision: i64) -> u64 {
         self.changes_from((revision.saturating_add(1), 0))
     }
 
-    /// As `changes_since`, of the changes not before a position.
+    /// Like `changes_since`, but counts the changes at or after `position`.
     pub(super) fn changes_from(&self, position: (i64, u32)) -> u64 {
         self.history.count_from(position.max((self.compacted, 0)))
     }
 
-    /// Every kept version, by key and then oldest first, regardless of the progress of physical compaction.
+    /// Every retained version, by key and then oldest first, regardless of the progress of physical
+    /// compaction.
     ///
-    /// Packed keys that the iterator passes take three times their usual memory until they change. [`View::scan`] has no such cost.
+    /// Packed keys that the iterator passes take three times their usual memory until they change.
+    /// [`View::scan`] has no such cost.
     pub fn records(&self) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.records_from(&[])
     }
 
-    /// As `records`, from `key` on: a writer that works in pieces goes on after its last key (that key with a zero
-    /// byte appended).
+    /// Like `records`, but starts at `key`. To resume an iteration, pass its last key with a zero byte
+    /// appended.
     pub fn records_from(&self, key: &[u8]) -> impl Iterator<Item = &RecordRef> + use<'_> {
         let recent = self.index.recent.iter_from(key).flat_map(|versions| kept(versions, self.compacted));
         recent.merge_by(self.index.packed.records_from(key), |left, right| left.key() < right.key())
@@ -217,7 +223,7 @@ impl View {
     }
 }
 
-/// The versions of one key that are logically kept, oldest first.
+/// The logically retained versions of one key, oldest first.
 pub(super) fn kept(versions: &Versions, compacted: i64) -> impl Iterator<Item = &RecordRef> + use<'_> {
     let mut rest = versions.iter().peekable();
     std::iter::from_fn(move || {

@@ -1,8 +1,7 @@
 //! A transaction's changes to the store.
 //!
-//! A write changes the trees at once; there is nothing to undo, because whatever can be refused has been refused
-//! before the first change. The revision moves with the first change of a transaction, so that a transaction
-//! without changes has none.
+//! A write modifies the trees directly. It needs no rollback, because all validation happens before the first
+//! change. The revision advances with the first change, so a transaction without changes creates no revision.
 
 use super::history::{Change, Total};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
@@ -14,17 +13,17 @@ use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use std::hint::black_box;
 
-/// A transaction: all of its changes are one main revision.
+/// A write transaction. All its changes share one main revision.
 #[derive(Debug)]
 pub struct Write<'a> {
     store: &'a mut Store,
-    /// The store's revision before.
+    /// The store's revision before the transaction.
     start: i64,
-    /// So far.
+    /// The changes made so far.
     changes: Vec<RecordRef>,
 }
 
-/// A transaction that has returned its store and will continue later.
+/// A transaction that has released its borrow of the store and will be resumed later.
 #[derive(Debug)]
 pub(crate) struct SuspendedWrite {
     start: i64,
@@ -40,7 +39,7 @@ impl Store {
         }
     }
 
-    /// Starts a transaction. Its changes are in the store as they are made; `Write::finish` lists them.
+    /// Starts a transaction. Its changes take effect immediately, and `Write::finish` returns them.
     pub fn write(&mut self) -> Write<'_> {
         Write { start: self.revision(), store: self, changes: Vec::new() }
     }
@@ -62,18 +61,19 @@ impl Write<'_> {
         self.store.revision()
     }
 
-    /// The key as it is, this transaction's writes included.
+    /// The current version of `key`, including this transaction's writes.
     pub fn get(&self, key: &[u8]) -> Option<RecordRef> {
         self.store.get(key)
     }
 
-    /// The store as it is, this transaction's writes included.
+    /// The current state, including this transaction's writes.
     pub(crate) fn current(&self) -> &View {
         &self.store.current
     }
 
-    /// Reads inside a transaction, as `View::small_range`. Revision 0 sees the writes so far; any other is that revision,
-    /// so that a negative one is below the compacted one (unless that is −1 as well: nothing was ever compacted).
+    /// Like `View::small_range`, but inside the transaction. Revision 0 sees the writes so far. Any other
+    /// revision is taken literally, so a negative one fails as compacted (except for -1 in a store that was
+    /// never compacted).
     pub fn small_range(
         &self,
         request: &RangeRequest,
@@ -89,13 +89,13 @@ impl Write<'_> {
         self.store.current.evaluate_within(request, end_of(revision), keys_left).map(Ok)
     }
 
-    /// The same read, to be made when the transaction is done. Its revision is one that `small_range` would not refuse.
+    /// Defers a read until the transaction has finished. Its revision must be one that `small_range` accepts.
     pub(crate) fn later_range(&self, request: &RangeRequest) -> LaterRange {
         let here = end_of(request.revision).unwrap_or_else(|| self.next_position());
         LaterRange { request: request.clone(), end: Some(here) }
     }
 
-    /// Writes a key: returns its new version, and the one before where the key was there.
+    /// Writes a key. Returns the new version, and the previous one if the key existed.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> (RecordRef, Option<RecordRef>) {
         assert!(!key.is_empty(), "an empty key is refused before it comes here");
         let (mod_revision, sub) = self.next_position();
@@ -114,12 +114,13 @@ impl Write<'_> {
         (record, previous.filter(|previous| !previous.is_tombstone()))
     }
 
-    /// Deletes the keys of a range: returns them as they were, in key order.
+    /// Deletes the keys of a range, and returns their previous versions in key order.
     pub fn delete_range(&mut self, range: &KeyRange) -> Vec<RecordRef> {
         self.delete_first(range, u64::MAX).0
     }
 
-    /// Deletes the first `keys_max` keys of a range. Returns them as they were, and whether the range is now empty.
+    /// Deletes the first `keys_max` keys of a range. Returns their previous versions, and whether the range
+    /// is now empty.
     pub(crate) fn delete_first(&mut self, range: &KeyRange, keys_max: u64) -> (Vec<RecordRef>, bool) {
         let (deleted, is_empty) = {
             let mut live = self.store.current.live(range);
@@ -132,7 +133,7 @@ impl Write<'_> {
         (deleted, is_empty)
     }
 
-    /// Deletes keys that ascend and exist.
+    /// Deletes `keys`, which must be sorted and must exist.
     pub(crate) fn delete_live(&mut self, keys: &[&[u8]]) {
         let (mod_revision, first_sub) = self.next_position();
         // Each key and each record is a cache miss. Independent loads ahead of their use overlap them.
@@ -152,9 +153,10 @@ impl Write<'_> {
         SuspendedWrite { start: self.start, changes: self.changes }
     }
 
-    /// The changes, in the order of their sub revisions. There is nothing to commit: they are in the store.
+    /// Returns the changes in sub revision order. They are already in the store, so there is nothing to
+    /// commit.
     pub fn finish(self) -> Vec<RecordRef> {
-        // I1: one revision for a transaction that changed something, none for one that did not.
+        // I1: a transaction creates one revision if it changed something, and none otherwise.
         let end = self.start + i64::from(!self.changes.is_empty());
         let revision = self.store.revision();
         assert_eq!(revision, end, "a transaction of {} changes, begun at {}", self.changes.len(), self.start);
@@ -166,7 +168,8 @@ impl Write<'_> {
         (self.start + 1, sub)
     }
 
-    /// `record` is as the index has it, and `loaded` is the same version with its value.
+    /// Records a change. `record` is the version as stored in the index, and `loaded` is the same version
+    /// with its value.
     fn changed(&mut self, record: RecordRef, loaded: RecordRef, previous: Option<RecordRef>) {
         // I2: sub revisions count up from 0 without a gap.
         assert_eq!(

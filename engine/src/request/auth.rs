@@ -1,26 +1,28 @@
-//! Users, roles and who asks (docs/etcd-notes.md#users-and-roles). What is allowed is decided by `auth` alone.
+//! Callers, and requests about users and roles (docs/etcd-notes.md#users-and-roles). Authorization is in
+//! `auth`.
 //!
-//! No secret here can be printed: a command in a panic message, or an effect in a log line, says `<secret>`.
+//! Secrets are redacted, so a command in a panic message or an effect in a log line shows `<secret>`.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// On whose behalf something is asked or applied.
+/// The principal on whose behalf a request runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// A member, of its own accord: expiry, alarms, attributes. Never a client.
+    /// A member acting on its own, for lease expiry, alarms or attributes. Never a client.
     Member,
-    /// A client that has not said who it is.
+    /// An unauthenticated client.
     Anonymous,
-    /// A client that proved who it is, by a token or a certificate.
+    /// A client authenticated by a token or a certificate.
     User(Identity),
 }
 
-/// No cluster counts this many auth changes, so no credentials have it.
+/// No cluster reaches this auth revision, so no real credentials have it.
 const REPLAY_AUTH_REVISION: u64 = 0xdecd_6a7e << 32;
 
 impl Caller {
-    /// The caller of a write that is replayed on a shadow, once its member has found that the client is an administrator.
+    /// The caller of a write that is replayed on a shadow cluster, after the receiving member has checked
+    /// that the client is an administrator.
     pub(crate) fn replay() -> Caller {
         Caller::User(Identity { name: String::new(), auth_revision: REPLAY_AUTH_REVISION })
     }
@@ -30,31 +32,32 @@ impl Caller {
     }
 }
 
-/// Who a client has proved to be, and when.
+/// An authenticated user, and the auth revision of its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The user's name. Nothing says that there (still) is such a user.
+    /// The user's name. The user may not exist, or may have been deleted.
     pub name: String,
-    /// The auth revision that the proof holds for: that of a signed token, or of the member that looked the proof up.
+    /// The auth revision for which the credentials are valid. It comes from a signed token, or from the
+    /// member that verified them.
     pub auth_revision: u64,
 }
 
-/// A password's hash, or a token: what must not be seen in a log line, an error or a panic message.
+/// A password hash or token, which must not appear in logs, errors or panic messages.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Bytes);
 
 impl Secret {
-    /// Keeps it.
+    /// Wraps secret bytes.
     pub fn new(bytes: impl Into<Bytes>) -> Secret {
         Secret(bytes.into())
     }
 
-    /// Bytes of its own: not a slice of what it came in.
+    /// Returns a copy that does not keep the source buffer alive.
     pub fn unpinned(&self) -> Secret {
         Secret(Bytes::copy_from_slice(&self.0))
     }
 
-    /// The bytes: for the log, and for whoever compares.
+    /// The raw bytes, for encoding and comparison.
     pub fn expose(&self) -> &Bytes {
         &self.0
     }
@@ -66,7 +69,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What a permission opens its range for: etcd's numbers.
+/// The kind of access that a permission grants, numbered as in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// Reading.
@@ -78,10 +81,10 @@ pub enum Access {
 }
 
 impl Access {
-    /// Each once.
+    /// All variants.
     pub const ALL: &[Access] = &[Access::Read, Access::Write, Access::ReadWrite];
 
-    /// etcd's number, which is also what is written.
+    /// etcd's number for this access, which is also its encoding.
     pub fn number(self) -> u8 {
         match self {
             Access::Read => 0,
@@ -90,20 +93,20 @@ impl Access {
         }
     }
 
-    /// Of such a number.
+    /// The inverse of `number`.
     pub fn of_number(number: i32) -> Option<Access> {
         Access::ALL.iter().copied().find(|access| i32::from(access.number()) == number)
     }
 }
 
-/// One permission of a role, with its range as etcd writes it: (key, range_end).
+/// One permission of a role, with its range in etcd's form (`key`, `range_end`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
-    /// What for.
+    /// The access granted.
     pub access: Access,
     /// The first key.
     pub key: Bytes,
-    /// Empty for the key alone, one zero byte for no end.
+    /// Empty for a single key, or one zero byte for an open-ended range.
     pub range_end: Bytes,
 }
 
@@ -115,66 +118,66 @@ impl Permission {
     }
 }
 
-/// What an administrator changes. All of it goes through the log.
+/// An administrative change to the auth state. All changes go through the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthChange {
-    /// From now on everybody is held to what was granted.
+    /// Start enforcing permissions.
     Enable,
-    /// From now on nobody is.
+    /// Stop enforcing permissions.
     Disable,
-    /// A new user, without roles.
+    /// Add a user without roles.
     UserAdd {
-        /// Not empty, or it is refused.
+        /// The user's name. An empty name is rejected.
         name: String,
-        /// bcrypt's hash; `None` for a user without a password, who comes with a certificate.
+        /// The bcrypt hash, or `None` for a user that authenticates only by certificate.
         password: Option<Secret>,
     },
-    /// A user goes.
+    /// Delete a user.
     UserDelete(String),
-    /// A user's password becomes another; one without a password stays without.
+    /// Change a user's password. A user without a password remains without one.
     UserChangePassword {
         /// The user.
         name: String,
-        /// bcrypt's hash; empty where the client sent an empty password, which nothing matches.
+        /// The bcrypt hash. If the client sent an empty password, it is empty and matches nothing.
         password: Secret,
     },
-    /// A user gets a role.
+    /// Grant a role to a user.
     UserGrantRole {
         /// The user.
         user: String,
-        /// The role; `root` may be granted before it is there.
+        /// The role. `root` may be granted before it exists.
         role: String,
     },
-    /// A user loses a role.
+    /// Revoke a role from a user.
     UserRevokeRole {
         /// The user.
         user: String,
         /// The role.
         role: String,
     },
-    /// A new role, without permissions.
+    /// Add a role without permissions.
     RoleAdd(String),
-    /// A role goes, from all its users too.
+    /// Delete a role, and revoke it from all users.
     RoleDelete(String),
-    /// A role gets a permission, or one that it has is for another access.
+    /// Grant a permission to a role, or change the access of an existing one.
     RoleGrantPermission {
         /// The role.
         role: String,
-        /// `None` where the request carried none, which is refused.
+        /// `None` if the request had no permission, which is rejected.
         permission: Option<Permission>,
     },
-    /// A role loses a permission, which is named exactly.
+    /// Revoke the permission with exactly this range from a role.
     RoleRevokePermission {
         /// The role.
         role: String,
         /// The first key.
         key: Bytes,
-        /// As it was granted.
+        /// The range end, exactly as it was granted.
         range_end: Bytes,
     },
 }
 
-/// A user's password was checked: every member is told of the token.
+/// Replicates a token to every member, after the user's password was verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticate {
     /// The user.
@@ -185,25 +188,25 @@ pub struct Authenticate {
     pub auth_revision: u64,
 }
 
-/// The answer to `Authenticate`.
+/// The response to `Authenticate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Authenticated {
-    /// The log index at which every member heard of the token: the token's other half.
+    /// The log index of the command, which forms the second half of the token.
     pub index: u64,
-    /// The auth revision then.
+    /// The auth revision at that index.
     pub auth_revision: u64,
 }
 
-/// Whether auth is on. Anybody may ask.
+/// Queries whether auth is enabled. Needs no permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthStatus;
 
-/// The answer to `AuthStatus`.
+/// The response to `AuthStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthIs {
-    /// It is on.
+    /// Whether auth is enabled.
     pub enabled: bool,
-    /// Counts every change of users, roles and permissions.
+    /// Increases with every change to users, roles or permissions.
     pub auth_revision: u64,
 }
 
@@ -223,48 +226,49 @@ pub struct UserGet(pub String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleGet(pub String);
 
-/// What a log-in of this user is held against, as this member knows it.
+/// Reads a user's password hash from this member's local state, to verify a login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PasswordOf(pub String);
 
-/// The answer to `PasswordOf`.
+/// The response to `PasswordOf`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Password {
-    /// bcrypt's hash.
+    /// The bcrypt hash.
     pub hash: Secret,
     /// The auth revision it was read at.
     pub auth_revision: u64,
 }
 
-/// Whether the caller administers the cluster, as this member knows it: for what is no request of the engine's.
+/// Checks in this member's local state that the caller is an administrator. For operations that the engine
+/// does not handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MayAdminister;
 
-/// Whether the caller is somebody, as this member knows it: likewise.
+/// Like `MayAdminister`, but checks only that the caller is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsSomebody;
 
-/// Everything that is asked about users and roles.
+/// A request about users and roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthRequest {
-    /// Through the log.
+    /// A change, which goes through the log.
     Change(AuthChange),
-    /// Through the log.
+    /// A login, which goes through the log.
     Authenticate(Authenticate),
     /// A linearizable read.
     Read(AuthRead),
-    /// From this member's state as it is.
+    /// Reads a password hash from this member's local state.
     PasswordOf(String),
-    /// From this member's state as it is.
+    /// Checks in this member's local state that the caller is an administrator.
     MayAdminister,
-    /// From this member's state as it is.
+    /// Checks in this member's local state that the caller is authenticated.
     IsSomebody,
 }
 
-/// What is read of users and roles.
+/// A read of the auth state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthRead {
-    /// Whether auth is on.
+    /// Whether auth is enabled.
     Status,
     /// All users.
     UserList,
@@ -276,20 +280,20 @@ pub enum AuthRead {
     RoleGet(String),
 }
 
-/// The answers, by request.
+/// The response to an `AuthRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthResponse {
-    /// It is changed, or allowed.
+    /// The change was applied, or the check passed.
     Done,
-    /// To `Authenticate`.
+    /// Response to `Authenticate`.
     Authenticated(Authenticated),
-    /// To `AuthRead::Status`.
+    /// Response to `AuthRead::Status`.
     Status(AuthIs),
-    /// Names, in order: users, roles, or a user's roles.
+    /// The sorted names of all users, all roles, or a user's roles.
     Names(Vec<String>),
-    /// To `AuthRead::RoleGet`: in order of key.
+    /// Response to `AuthRead::RoleGet`, sorted by key.
     Permissions(Vec<Permission>),
-    /// To `PasswordOf`.
+    /// Response to `PasswordOf`.
     Password(Password),
 }
 
@@ -298,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_never_printed() {
+    fn debug_output_redacts_secrets() {
         let password = Secret::new(Bytes::from_static(b"$2a$10$hash"));
         let change = AuthChange::UserAdd { name: "alice".to_owned(), password: Some(password) };
         assert_eq!(format!("{change:?}"), "UserAdd { name: \"alice\", password: Some(<secret>) }");

@@ -1,4 +1,4 @@
-//! A request and its response, tied by type: whoever asks for a Put takes the answer to a Put, and nothing else.
+//! Associates each request type with its response type, so that a caller of Put gets a Put response.
 
 use super::{
     Alarm, AlarmRequest, AuthChange, AuthIs, AuthRead, AuthRequest, AuthResponse, AuthStatus, Authenticate,
@@ -13,36 +13,36 @@ use crate::release::Release;
 
 /// A kind of request.
 pub trait Call: Sized {
-    /// What it is answered with.
+    /// The response type.
     type Response;
 
-    /// As the engine takes it.
+    /// Converts the call into an engine request.
     fn into_request(self) -> Request;
 
-    /// The response of this kind.
+    /// Extracts this call's response.
     ///
     /// # Errors
-    /// It is of another kind, and given back.
+    /// Returns `response` unchanged if it is of another kind.
     fn response(response: Response) -> Result<Self::Response, Response>;
 }
 
-/// End a lease.
+/// Revoke a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRevoke(pub LeaseId);
 
-/// Start a lease's time again. Answered with the TTL in seconds, 0 where there is no such lease.
+/// Renew a lease. The response is the TTL in seconds, or 0 if there is no such lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseKeepAlive(pub LeaseId);
 
-/// Every lease.
+/// List all leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseLeases;
 
-/// Hand leadership to this member.
+/// Transfer leadership to the given member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveLeader(pub MemberId);
 
-/// The members.
+/// List the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberList {
     /// Confirm with the leader first.
@@ -50,10 +50,10 @@ pub struct MemberList {
 }
 
 impl Reply {
-    /// The reply to a call of this kind.
+    /// Converts this into the typed reply to call `C`.
     ///
     /// # Panics
-    /// It answers another kind: the engine answers a request with its own response and no other.
+    /// Panics if the response is of another kind, which the engine never returns for that call.
     pub fn to<C: Call>(self) -> Reply<C::Response> {
         let Reply { revision, term, response } = self;
         let response = C::response(response)
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_is_taken_as_what_was_asked() {
+    fn reply_converts_to_typed_response() {
         let to_put = reply(Response::Put(None)).to::<PutRequest>();
         assert_eq!(to_put, Reply { revision: 7, term: 2, response: None });
         let kept_alive = Response::LeaseKeepAlive { id: LeaseId(5), ttl_secs: 9 };
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "CompactRequest was answered with LeaseRevoke")]
-    fn a_reply_to_something_else_is_a_fault_of_the_engine() {
+    fn mismatched_reply_panics() {
         reply(Response::LeaseRevoke).to::<CompactRequest>();
     }
 }

@@ -13,25 +13,25 @@ pub struct PutRequest {
     pub value: PutValue,
     /// The lease the key will be attached to.
     pub lease: PutLease,
-    /// Answer with the key as it was.
+    /// Return the previous version of the key.
     pub prev_kv: bool,
 }
 
 /// etcd's (`value`, `ignore_value`), parsed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PutValue {
-    /// This value.
+    /// Set this value.
     Set(Bytes),
-    /// Keep the present value: the key must exist.
+    /// Keep the current value. The key must exist.
     Keep,
 }
 
 /// etcd's (`lease`, `ignore_lease`), parsed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum PutLease {
-    /// This lease, or none (`LeaseId(0)`), which detaches the key.
+    /// Attach the key to this lease. `LeaseId(0)` detaches it.
     Set(LeaseId),
-    /// Keep the present lease: the key must exist.
+    /// Keep the current lease. The key must exist.
     Keep,
 }
 
@@ -40,60 +40,60 @@ pub enum PutLease {
 pub struct DeleteRangeRequest {
     /// The keys.
     pub range: KeyRange,
-    /// Answer with the keys as they were.
+    /// Return the previous versions of the keys.
     pub prev_kv: bool,
 }
 
-/// What was deleted.
+/// The result of a delete.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteRangeResponse {
-    /// How many keys.
+    /// The number of deleted keys.
     pub deleted: u64,
-    /// The keys as they were, in key order, where `prev_kv` was asked.
+    /// The previous versions in key order, if `prev_kv` was set.
     pub prev_kvs: Vec<RecordRef>,
 }
 
-/// Forget what was superseded at or before a revision.
+/// Discards the versions that were superseded at or before a revision.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactRequest {
     /// The oldest revision that stays readable.
     pub revision: i64,
-    /// Answer only when the forgotten versions have left memory.
+    /// Respond only after the compacted versions have been freed.
     pub physical: bool,
 }
 
-/// A transaction that has passed `txn::check`: only that function and the command decoder build one.
+/// A transaction that has passed `txn::check`. Only that function and the command decoder build one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Txn {
-    /// All must hold for the first branch; none means they do.
+    /// The conditions for the success branch, which must all hold. An empty list succeeds.
     pub compares: Vec<Compare>,
-    /// Run where they hold.
+    /// The operations to run if all compares hold.
     pub success: Vec<TxnOp>,
-    /// Run where they do not.
+    /// The operations to run otherwise.
     pub failure: Vec<TxnOp>,
 }
 
 /// One operation of a branch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TxnOp {
-    /// Read; sees the writes before it in the same transaction.
+    /// Read keys, including the transaction's earlier writes.
     Range(RangeRequest),
     /// Write one key.
     Put(PutRequest),
     /// Delete a range.
     DeleteRange(DeleteRangeRequest),
-    /// A transaction inside, at the same revision.
+    /// A nested transaction, which shares the parent's revision.
     Txn(Txn),
 }
 
-/// One comparison: every key of `range` against `operand`.
+/// Compares every key of `range` with `operand`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare {
-    /// The keys; where none exists, the comparison is made once against a key that was never written.
+    /// The keys to compare. If none exists, the compare is evaluated once, against a missing key.
     pub range: KeyRange,
-    /// How.
+    /// The comparison operator.
     pub result: CompareResult,
-    /// Which field, and with what.
+    /// The field to compare, and the value to compare it with.
     pub operand: CompareOperand,
 }
 
@@ -108,61 +108,63 @@ pub enum CompareResult {
     Less,
     /// Not equal to the operand.
     NotEqual,
-    /// An enum value this release does not know: true, as in etcd.
+    /// An enum value that this release does not know. It always holds, as in etcd.
     Always,
 }
 
-/// etcd's `CompareTarget` with the operand that belongs to it (0 or empty where the wire carried another's).
+/// etcd's `CompareTarget` with its operand, which is 0 or empty if the request set the operand of another
+/// target.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CompareOperand {
-    /// Writes since creation.
+    /// The number of writes since the key's creation.
     Version(i64),
-    /// Main revision of its creation.
+    /// The main revision of the key's creation.
     Create(i64),
-    /// Main revision of its last change.
+    /// The main revision of the key's last change.
     Mod(i64),
-    /// Its value. On a missing key every comparison of a value is false, also `NotEqual`.
+    /// The key's value. Every value compare on a missing key is false, even `NotEqual`.
     Value(Bytes),
-    /// Its lease.
+    /// The key's lease ID.
     Lease(i64),
-    /// A target this release does not know: as if it were equal, as in etcd.
+    /// A target that this release does not know. It compares as equal, as in etcd.
     Unknown,
 }
 
-/// What a transaction did. `R` is what a range of it is answered: all keys, once it is finished (see `txn::Unfinished`).
+/// The result of a transaction. `R` is the result type of its ranges, which is `RangeResponse` once all have
+/// been evaluated (see `txn::Unfinished`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnResponse<R = RangeResponse> {
-    /// The compares held.
+    /// Whether all compares held.
     pub succeeded: bool,
-    /// One answer an operation, in order.
+    /// One response per operation, in order.
     pub responses: Vec<TxnOpResponse<R>>,
 }
 
-/// The answer to one operation. etcd puts a header with the revision alone on the first three, and an empty
-/// header on a nested transaction.
+/// The response to one operation. In etcd, the first three have a header with only the revision, and a nested
+/// transaction has an empty header.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TxnOpResponse<R = RangeResponse> {
-    /// To a Range.
+    /// Response to a Range.
     Range {
-        /// The store's revision as this operation saw it.
+        /// The store's revision at the time of this operation.
         revision: i64,
         /// The keys.
         response: R,
     },
-    /// To a Put.
+    /// Response to a Put.
     Put {
-        /// The store's revision as this operation left it.
+        /// The store's revision after this operation.
         revision: i64,
-        /// The key as it was.
+        /// The previous version, if `prev_kv` was set and the key existed.
         prev_kv: Option<RecordRef>,
     },
-    /// To a DeleteRange.
+    /// Response to a DeleteRange.
     DeleteRange {
-        /// The store's revision as this operation left it.
+        /// The store's revision after this operation.
         revision: i64,
-        /// What was deleted.
+        /// The result of the delete.
         response: DeleteRangeResponse,
     },
-    /// To a nested transaction.
+    /// Response to a nested transaction.
     Txn(TxnResponse<R>),
 }

@@ -8,20 +8,20 @@ use bytes::Bytes;
 pub struct LeaseGrantRequest {
     /// Chosen by the client; 0 lets the receiving member choose.
     pub id: LeaseId,
-    /// Seconds. Raised by the receiving member to one and a half election timeouts where it is less.
+    /// The TTL in seconds. The receiving member raises it to at least one and a half election timeouts.
     pub ttl_secs: i64,
 }
 
 /// The lease as created.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LeaseGrantResponse {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
-    /// Its TTL in seconds, as raised.
+    /// The granted TTL in seconds, which may exceed the requested one.
     pub ttl_secs: i64,
 }
 
-/// Ask what is left of a lease.
+/// Requests a lease's remaining TTL.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LeaseTimeToLiveRequest {
     /// The lease.
@@ -30,15 +30,15 @@ pub struct LeaseTimeToLiveRequest {
     pub keys: bool,
 }
 
-/// What is left of a lease.
+/// A lease's remaining TTL and its keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeaseTimeToLiveResponse {
-    /// The lease asked about.
+    /// The lease ID from the request.
     pub id: LeaseId,
-    /// Whole seconds left, by the leader's clock; −1 where there is no such lease.
+    /// The remaining whole seconds by the leader's clock, or -1 if there is no such lease.
     pub ttl_secs: i64,
-    /// As granted; 0 where there is no such lease.
+    /// The granted TTL in seconds, or 0 if there is no such lease.
     pub granted_ttl_secs: i64,
-    /// The attached keys, sorted, where asked.
+    /// The attached keys in order, if requested.
     pub keys: Vec<Bytes>,
 }

@@ -1,4 +1,5 @@
-//! Alarms (docs/etcd-notes.md#alarms) and downgrades. Status is not a request: it is read from `Engine::status`.
+//! Alarms (docs/etcd-notes.md#alarms) and downgrades. Status is read from `Engine::status` rather than
+//! requested.
 
 use crate::ids::MemberId;
 use crate::release::Release;
@@ -6,39 +7,40 @@ use crate::release::Release;
 /// etcd's `AlarmType` without NONE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
-    /// The state has outgrown the quota: nothing that grows it is accepted.
+    /// The state exceeds the quota. Commands that grow it are rejected.
     NoSpace,
-    /// The members disagree: nothing that goes through the log is accepted.
+    /// The members' states differ. Commands that touch keys or leases are rejected.
     Corrupt,
 }
 
 /// One alarm of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// What is wrong.
+    /// The kind of alarm.
     pub kind: AlarmKind,
-    /// Where.
+    /// The member that it concerns.
     pub member: MemberId,
 }
 
-/// List, raise or disarm.
+/// A request to list, raise or disarm alarms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmRequest {
     /// All alarms, or those of a kind.
     List(Option<AlarmKind>),
     /// Raise an alarm, through the log.
     Activate(Alarm),
-    /// Disarm it, through the log. Disarming what is not raised answers with an empty list.
+    /// Disarm an alarm, through the log. The response is an empty list if the alarm was not active.
     Deactivate(Alarm),
 }
 
-/// Go back to the release before, one member after the other (`state::release`). Answered with the cluster's version.
+/// Manages a rolling downgrade to the previous release (`state::release`). The response is the cluster
+/// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DowngradeRequest {
-    /// Would it be accepted now?
+    /// Check whether a downgrade to this release would be accepted.
     Validate(Release),
-    /// From now on members of this release may take part.
+    /// Start a downgrade, which allows members of this release to take part.
     Enable(Release),
-    /// Not after all.
+    /// Cancel the downgrade.
     Cancel,
 }

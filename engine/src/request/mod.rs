@@ -1,8 +1,8 @@
-//! The client's API in domain types: what may be asked of a member, and what it answers.
+//! The client API in domain types: requests and their responses.
 //!
-//! `server/wire` turns etcd's protobuf messages into these and back. A value of these types is well formed: ranges
-//! are parsed, enums are known, a transaction has passed `txn::check`. Whether it is *allowed* is decided by
-//! `engine/admission.rs`; whether it *succeeds*, by `state`.
+//! `server/wire` converts between etcd's protobuf messages and these types. Their values are well formed:
+//! ranges are parsed, enums are known, and a transaction has passed `txn::check`. `engine/admission.rs`
+//! decides whether a request is *admitted*, and `state` whether it *succeeds*.
 
 mod auth;
 mod call;
@@ -22,7 +22,7 @@ pub use kv::*;
 pub use lease::*;
 pub use maintenance::*;
 
-/// Everything a client may ask, watches apart (see `watch::WatchInput`).
+/// Any client request other than a watch (see `watch::WatchInput`).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// Read keys.
@@ -31,85 +31,86 @@ pub enum Request {
     Put(PutRequest),
     /// Delete a range of keys.
     DeleteRange(DeleteRangeRequest),
-    /// Compare, then one branch or the other, as one revision.
+    /// Evaluate compares and run one of two branches, as one revision.
     Txn(Txn),
-    /// Forget history below a revision.
+    /// Discard the history below a revision.
     Compact(CompactRequest),
     /// Create a lease.
     LeaseGrant(LeaseGrantRequest),
-    /// End a lease and delete its keys.
+    /// Revoke a lease and delete its keys.
     LeaseRevoke(LeaseId),
-    /// Start a lease's time again.
+    /// Renew a lease.
     LeaseKeepAlive(LeaseId),
-    /// How long a lease has left, and which keys are attached to it.
+    /// Get a lease's remaining TTL and its attached keys.
     LeaseTimeToLive(LeaseTimeToLiveRequest),
-    /// Every lease.
+    /// List all leases.
     LeaseLeases,
-    /// The members, as the quorum knows them (`linearizable`) or as this member does.
+    /// List the members, from the quorum's state (`linearizable`) or from this member's.
     MemberList {
         /// Confirm with the leader first.
         linearizable: bool,
     },
-    /// Change who is in the cluster.
+    /// Change the cluster's membership.
     Membership(MembershipChange),
-    /// Hand leadership to this member. Only the leader can.
+    /// Transfer leadership to the given member. Must be sent to the leader.
     MoveLeader(MemberId),
     /// List, raise or disarm alarms.
     Alarm(AlarmRequest),
-    /// Go back to an earlier release.
+    /// Downgrade to an earlier release.
     Downgrade(DowngradeRequest),
     /// Users, roles and permissions.
     Auth(AuthRequest),
 }
 
-/// The answer to a `Request`, and where the store stood.
+/// The response to a `Request`, with its header fields.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply<R = Response> {
-    /// The store's current main revision: not the revision that was read.
+    /// The store's current main revision, which may differ from the revision that was read.
     pub revision: i64,
-    /// Raft's term at this member.
+    /// This member's Raft term.
     pub term: u64,
-    /// What was asked for.
+    /// The response body.
     pub response: R,
 }
 
-/// What was asked for, by request.
+/// The response body for each kind of request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// To `Request::Range`.
+    /// Response to `Request::Range`.
     Range(RangeResponse),
-    /// To `Request::Put`: the key as it was before, where `prev_kv` was asked and it was there.
+    /// Response to `Request::Put`: the previous version, if `prev_kv` was set and the key existed.
     Put(Option<RecordRef>),
-    /// To `Request::DeleteRange`.
+    /// Response to `Request::DeleteRange`.
     DeleteRange(DeleteRangeResponse),
-    /// To `Request::Txn`.
+    /// Response to `Request::Txn`.
     Txn(TxnResponse),
-    /// To `Request::Compact`.
+    /// Response to `Request::Compact`.
     Compact,
-    /// To `Request::LeaseGrant`.
+    /// Response to `Request::LeaseGrant`.
     LeaseGrant(LeaseGrantResponse),
-    /// To `Request::LeaseRevoke`.
+    /// Response to `Request::LeaseRevoke`.
     LeaseRevoke,
-    /// To `Request::LeaseKeepAlive`: the TTL in seconds, 0 where there is no such lease.
+    /// Response to `Request::LeaseKeepAlive`.
     LeaseKeepAlive {
-        /// The lease asked about.
+        /// The lease ID from the request.
         id: LeaseId,
-        /// Seconds until it would end now.
+        /// The new TTL in seconds, or 0 if there is no such lease.
         ttl_secs: i64,
     },
-    /// To `Request::LeaseTimeToLive`.
+    /// Response to `Request::LeaseTimeToLive`.
     LeaseTimeToLive(LeaseTimeToLiveResponse),
-    /// To `Request::LeaseLeases`: ids, the soonest to end first where this member knows, else by id.
+    /// Response to `Request::LeaseLeases`: the IDs, ordered by expiry if this member has the deadlines, and
+    /// otherwise by ID.
     LeaseLeases(Vec<LeaseId>),
-    /// To `Request::MemberList`, and to `Request::Membership`: the members as the change left them.
+    /// Response to `Request::MemberList`, and to `Request::Membership` with the members after the change.
     MemberList(Vec<Member>),
-    /// To `Request::MoveLeader`: it leads.
+    /// Response to `Request::MoveLeader`, once the target is the leader.
     MoveLeader,
-    /// To `Request::Alarm`: the alarms that are (or were, when disarmed) raised.
+    /// Response to `Request::Alarm`: the alarms that were listed, raised or disarmed.
     Alarm(Vec<Alarm>),
-    /// To `Request::Downgrade`: the cluster's version as it was.
+    /// Response to `Request::Downgrade`: the cluster version before the request.
     Downgrade(Release),
-    /// To `Request::Auth`.
+    /// Response to `Request::Auth`.
     Auth(AuthResponse),
 }
 

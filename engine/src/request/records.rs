@@ -18,7 +18,8 @@ impl RangeResponse {
 }
 
 impl Response {
-    /// Those that a paged store returned without their values. The server loads them before it answers.
+    /// The records that a paged store returned without their values. The server loads them before it
+    /// responds.
     #[doc(hidden)]
     pub fn stubs(&mut self) -> Vec<&mut RecordRef> {
         let mut stubs = Vec::new();
@@ -32,7 +33,8 @@ impl Response {
         stubs
     }
 
-    /// Gives the stubs of keys-only ranges an empty value, so that a caller may use every record like any other.
+    /// Gives the stubs of keys-only ranges an empty value, so that a caller may use every record like any
+    /// other.
     #[doc(hidden)]
     pub fn drop_unused_values(&mut self) {
         match self {

@@ -1,7 +1,7 @@
-//! The only function that changes the replicated state.
+//! Applies commands, which is the only way to change the replicated state.
 //!
-//! `apply` takes no time, no seed and no configuration: that is the proof that members which apply the same log hold
-//! the same state (I5). A refusal is part of the outcome and the same everywhere; there is no third way out but a panic.
+//! `apply` takes no time, seed or configuration, so members that apply the same log hold the same state (I5).
+//! A rejection is part of the outcome and is the same on every member. Any other failure is a panic.
 
 use super::{LEASE_TTL_SECS_MAX, Progress, State};
 use crate::command::{Caller, Command, DowngradeStep, Proposal};
@@ -16,90 +16,92 @@ use crate::request::{
 };
 use crate::txn::{self, Unfinished};
 
-/// What one command did.
+/// The result of applying one command.
 #[derive(Debug)]
 pub(crate) struct Applied {
-    /// What it came to.
+    /// The outcome to report to the client.
     pub(crate) outcome: Result<Outcome, RequestError>,
-    /// What it changed. A refusal changes nothing.
+    /// The changes that it made. A rejected command makes none.
     pub(crate) effect: Effect,
-    /// The store's revision after it.
+    /// The store's revision after the command.
     pub(crate) revision: i64,
 }
 
-/// What a command came to, each its own.
+/// The outcome of a successful command, by kind of command.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The key as it was before, where that was asked and it was there.
+    /// The previous version of the key, if it was requested and the key existed.
     Put(Option<RecordRef>),
     /// Keys were deleted.
     DeleteRange(DeleteRangeResponse),
     /// A transaction ran.
     Txn(TxnResponse),
-    /// A transaction ran, and its large ranges are left to be read from the store as it left it.
+    /// A transaction ran. Its deferred ranges must still be evaluated on this view of the resulting store.
     UnfinishedTxn(Unfinished, View),
-    /// The store is compacted: the store as it was before.
+    /// The store was compacted. Holds a view from before the compaction.
     Compact(View),
     /// A lease was granted.
     LeaseGrant(LeaseGrantResponse),
     /// A lease was revoked.
     LeaseRevoke,
-    /// The alarms that were raised, or disarmed.
+    /// The alarms that were raised or disarmed.
     Alarm(Vec<Alarm>),
-    /// Members are changed: who is there now.
+    /// The members after a membership change.
     Members(Vec<Member>),
-    /// The cluster's version, before what was asked for has an effect on it.
+    /// The cluster version before the downgrade request took effect.
     Downgrade(Release),
-    /// Users, roles or permissions are changed.
+    /// Users, roles or permissions were changed.
     AuthChange,
-    /// A log-in counts.
+    /// A login succeeded.
     Authenticated(Authenticated),
-    /// What members propose of their own accord is done, and nobody is answered.
+    /// A member's internal command was applied. No client waits for a response.
     OfAMember,
 }
 
-/// What a command changed.
+/// The changes made by a command.
 #[derive(Debug, Default)]
 pub(crate) struct Effect {
-    /// Changes of keys, in order: of one revision at most, but for an expiry of several leases.
+    /// Changes to keys, in order. They span at most one revision, unless several leases expired.
     pub(crate) changes: Vec<RecordRef>,
-    /// Of leases, for the leader's deadlines.
+    /// Changes to leases, for the leader's deadlines.
     pub(crate) leases: Vec<LeaseChange>,
-    /// The member that was added, removed, promoted or moved.
+    /// The member that was added, removed, promoted or updated.
     pub(crate) member: Option<MemberId>,
-    /// Of simple tokens, which every member keeps in memory.
+    /// Changes to simple tokens, which every member keeps in memory.
     pub(crate) tokens: Vec<TokenChange>,
 }
 
-/// What whoever keeps simple tokens must know. They are no part of the state: a member that starts knows none.
+/// An update for the table of simple tokens. Tokens are not part of the replicated state, so a member starts
+/// with none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
     /// A new token.
     Issued {
-        /// Whose.
+        /// The user that it was issued to.
         user: String,
-        /// As the client will send it.
+        /// The token as the client will send it.
         token: Secret,
     },
-    /// This user's tokens are void: it is gone, or its password is another.
+    /// Invalidates the tokens of a user that was deleted or whose password changed.
     OfUserVoid(String),
-    /// All tokens are void.
+    /// Invalidates all tokens.
     AllVoid,
 }
 
-/// What the leader's deadlines must know.
+/// A lease change that affects the leader's deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseChange {
     /// A new lease and its TTL in seconds.
     Granted(Grant, i64),
-    /// It is gone.
+    /// The lease was revoked or expired.
     Ended(LeaseId),
-    /// Its recorded remaining time was cleared: it has its whole TTL again.
+    /// The lease's remaining TTL was cleared, which restores its full TTL.
     Cleared(LeaseId),
 }
 
 impl State {
-    /// One command; `None` where it was applied before, came too late to tell, or is of a member that is gone.
+    /// Applies one command. Returns `None` if it is a duplicate, is too old for the deduplication window, or
+    /// is from a removed member.
     pub(crate) fn apply(&mut self, proposal: &Proposal) -> Option<Applied> {
         let mut progress = self.admit(proposal)?;
         let applied = self.resume(&proposal.command, &mut progress, &mut { u64::MAX });
@@ -124,7 +126,7 @@ impl State {
         Some(Progress::new(rejection))
     }
 
-    /// I39: an alarm is a member's own only if no operator has raised it since it was last disarmed.
+    /// I39: an alarm counts as member-raised only if no operator has raised it since it was last disarmed.
     fn note_alarm_origin(&mut self, caller: &Caller, command: &Command) {
         let (Command::AlarmActivate(alarm) | Command::AlarmDeactivate(alarm)) = command else { return };
         if alarm.kind != AlarmKind::NoSpace {
@@ -137,8 +139,8 @@ impl State {
         }
     }
 
-    /// Continues an admitted command. Returns `None` if it is suspended because it has deleted `keys_left` keys. The
-    /// result does not depend on where it is suspended.
+    /// Continues an admitted command. Returns `None` if it is suspended because it has deleted `keys_left`
+    /// keys. The result does not depend on where it is suspended.
     pub(crate) fn resume(
         &mut self,
         command: &Command,
@@ -156,7 +158,8 @@ impl State {
         })
     }
 
-    /// Whether keys, compaction, leases, alarms and auth would be the same after these commands from etcd's log.
+    /// Whether keys, compaction, leases, alarms and auth would be the same after these commands from etcd's
+    /// log.
     pub fn is_unchanged_by(&self, commands: &[(Caller, Command)]) -> bool {
         let summary = |state: &State| {
             let leases: Vec<_> =
@@ -176,8 +179,8 @@ impl State {
         summary(&after) == summary(self)
     }
 
-    /// NOSPACE refuses what grows the state; CORRUPT refuses all that touches keys or leases (etcd's capped and
-    /// corrupt appliers).
+    /// NOSPACE rejects commands that grow the state, and CORRUPT all that touch keys or leases (etcd's capped
+    /// and corrupt appliers).
     fn refused_by_alarm(&self, command: &Command) -> Option<RequestError> {
         if command.changes_data() && self.has_alarm(AlarmKind::Corrupt) {
             return Some(RequestError::Corrupt);
@@ -286,8 +289,8 @@ impl State {
         Ok(Outcome::AuthChange)
     }
 
-    /// Every member hears of the token here. Its second half is the index of this entry: a member that has not come so
-    /// far knows that it must wait.
+    /// Issues a token on every member. Its second half is this entry's index, so that a member that has not
+    /// applied the entry yet can wait for it.
     fn authenticate(&self, checked: &Authenticate, effect: &mut Effect) -> Result<Outcome, RequestError> {
         let Authenticate { name, token, auth_revision } = checked;
         self.auth.admits_log_in(name, *auth_revision)?;
@@ -310,7 +313,7 @@ impl State {
         }
     }
 
-    /// I31.
+    /// Whether the cutover gate allows the command (I31).
     fn passes_gate(&self, caller: &Caller, command: &Command) -> bool {
         match (self.gate.phase, command) {
             (Phase::Open, _) => !caller.is_replay(),
@@ -345,7 +348,7 @@ impl State {
 }
 
 impl Effect {
-    /// The changes of one more revision.
+    /// Appends the changes of one revision.
     pub(super) fn add(&mut self, changes: Vec<RecordRef>) {
         if self.changes.is_empty() {
             self.changes = changes;
@@ -355,8 +358,8 @@ impl Effect {
     }
 }
 
-/// Whether a command can make the state larger, as etcd's quota counts it: puts (anywhere in a transaction) and
-/// grants.
+/// Whether a command can make the state larger, as etcd's quota counts it: puts (anywhere in a transaction)
+/// and grants.
 pub(crate) fn grows(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::LeaseGrant { .. } => true,
@@ -377,7 +380,7 @@ pub(crate) fn grows(command: &Command) -> bool {
     }
 }
 
-/// The tokens that a change makes void.
+/// The tokens that a change invalidates.
 fn voided(change: &AuthChange) -> Option<TokenChange> {
     match change {
         AuthChange::Disable => Some(TokenChange::AllVoid),
@@ -422,11 +425,11 @@ mod tests {
         });
         state
             .apply(&Proposal { id, caller: Caller::Member, command })
-            .expect("what a member proposes itself is applied each time");
+            .expect("a member's own commands are not deduplicated");
     }
 
     #[test]
-    fn a_replaced_disk_publishes_nothing_over_the_first() {
+    fn attributes_from_replaced_disk_are_ignored() {
         let mut state = first_state(3).1;
         publish(&mut state, 7, "first");
         publish(&mut state, 8, "imposter");

@@ -1,8 +1,9 @@
-//! Which decisions a command or a read needs. `Auth::decide` makes them; here is only what is asked of it.
+//! Maps each command and read to the permissions that it needs. `Auth::decide` checks them.
 //!
-//! A lease is a way to keys: whoever ends it deletes them. So whoever revokes or renews a lease, or attaches a key to it,
-//! must be allowed to write all that is attached; who asks for its keys, to read them; who lists leases, to read the keys of
-//! all of them. Administrators are spared the look.
+//! A lease gives access to its keys, because revoking it deletes them. Revoking or renewing a lease, or
+//! attaching a key to it, therefore needs write permission for all its keys. Listing its keys needs read
+//! permission for them, and listing all leases needs it for the keys of every lease. Administrators skip
+//! these checks.
 
 use super::State;
 use crate::auth::Asked;
@@ -17,7 +18,7 @@ use crate::request::{
 type Decision = Result<(), RequestError>;
 
 impl State {
-    /// Whether a command's caller may have all of it done.
+    /// Checks that the caller may perform every part of a command.
     pub(super) fn authorize(&self, caller: &Caller, command: &Command) -> Decision {
         match command {
             Command::Put(put) => self.authorize_put(caller, put),
@@ -38,18 +39,17 @@ impl State {
             | Command::MembershipRefused(_)
             | Command::Downgrade(_)
             | Command::Auth(_) => self.auth.decide(caller, Asked::Administer),
-            // Whoever knows the password is let in.
+            // The password has already been verified, and no permission is needed.
             Command::Authenticate(_) => Ok(()),
         }
     }
 
-    /// Whether this range may be read.
+    /// Checks that the caller may read this range.
     pub(crate) fn authorize_range(&self, caller: &Caller, range: &RangeRequest) -> Decision {
         self.auth.decide(caller, Asked::Read(&range.range))
     }
 
-    /// Whether all of a transaction may be done: what it compares is read, nested transactions and the branch that is not
-    /// taken included.
+    /// Checks a whole transaction, including nested transactions and both branches. Compares count as reads.
     pub(crate) fn authorize_txn(&self, caller: &Caller, txn: &Txn) -> Decision {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -85,19 +85,19 @@ impl State {
         if delete.prev_kv { self.auth.decide(caller, Asked::Read(&delete.range)) } else { Ok(()) }
     }
 
-    /// Whether a lease may be renewed.
+    /// Checks that the caller may renew a lease.
     pub(crate) fn authorize_renewal(&self, caller: &Caller, lease: LeaseId) -> Decision {
         self.auth.decide(caller, Asked::BeSomebody)?;
         self.authorize_lease_write(caller, lease)
     }
 
-    /// Whether what is left of a lease may be told, and its keys where these are asked for.
+    /// Checks that the caller may read a lease's TTL, and its keys if `keys` is set.
     pub(crate) fn authorize_time_to_live(&self, caller: &Caller, lease: LeaseId, keys: bool) -> Decision {
         self.auth.decide(caller, Asked::BeSomebody)?;
         if keys { self.authorize_lease_read(caller, lease) } else { Ok(()) }
     }
 
-    /// Whether all leases may be listed.
+    /// Checks that the caller may list all leases.
     pub(crate) fn authorize_lease_list(&self, caller: &Caller) -> Decision {
         self.auth.decide(caller, Asked::BeSomebody)?;
         if self.auth.decide(caller, Asked::Administer).is_ok() {
@@ -110,8 +110,8 @@ impl State {
         self.auth.decide(caller, Asked::BeSomebody)
     }
 
-    /// Reading the status, the members and the alarms takes only valid credentials, as in etcd. Probes and backup tools use
-    /// certificates whose name is no user.
+    /// Reading the status, the members and the alarms needs only valid credentials, as in etcd. Probes and
+    /// backup tools use certificates whose name matches no user.
     pub(crate) fn authorize_somebody(&self, caller: &Caller) -> Decision {
         match caller {
             Caller::User(_) => Ok(()),
@@ -119,20 +119,20 @@ impl State {
         }
     }
 
-    /// What only administrators may.
+    /// Checks that the caller is an administrator.
     pub(crate) fn authorize_administrator(&self, caller: &Caller) -> Decision {
         self.auth.decide(caller, Asked::Administer)
     }
 
-    /// Whether these keys may be watched.
+    /// Checks that the caller may watch these keys.
     pub(crate) fn authorize_watch(&self, caller: &Caller, range: &KeyRange) -> Decision {
         self.auth.decide(caller, Asked::Read(range))
     }
 
-    /// Whether this may be read of users and roles.
+    /// Checks that the caller may perform this read of users or roles.
     pub(crate) fn authorize_auth_read(&self, caller: &Caller, read: &AuthRead) -> Decision {
         match read {
-            // Clients ask it to find out whether they must log in.
+            // Clients use this to find out whether they must log in.
             AuthRead::Status => Ok(()),
             AuthRead::UserList | AuthRead::RoleList => self.auth.decide(caller, Asked::Administer),
             AuthRead::UserGet(name) => self.auth.decide(caller, Asked::SeeUser(name)),

@@ -1,7 +1,7 @@
 //! Commands that can delete any number of keys, and the progress of one that is applied in slices.
 //!
-//! A suspended command leaves the state in the middle of a revision. The engine therefore slices commands only on a
-//! private copy of the state.
+//! A suspended command leaves the state in the middle of a revision. The engine therefore slices commands
+//! only on a private copy of the state.
 
 use super::State;
 use super::apply::{Effect, LeaseChange};
@@ -25,7 +25,7 @@ pub(crate) struct Progress {
     txn: Option<Execution>,
     /// The keys of the lease that is being revoked, and the next one to delete.
     revoke: Option<(LeaseKeys, Bytes)>,
-    /// The number of grants of an expiry that are done.
+    /// The number of an expiry's grants that have been processed.
     expired: usize,
 }
 
@@ -120,7 +120,8 @@ impl State {
         keys_left: &mut u64,
     ) -> Result<bool, RequestError> {
         while let Some(grant) = grants.get(progress.expired) {
-            // A client may have revoked the lease, and been granted its ID again, while the expiry was in flight.
+            // A client may have revoked the lease, and been granted its ID again, while the expiry was in
+            // flight.
             let is_due = progress.revoke.is_some() || self.leases.is_granted(*grant);
             if is_due && !self.end_lease(grant.lease, progress, keys_left)? {
                 return Ok(false);
@@ -130,8 +131,8 @@ impl State {
         Ok(true)
     }
 
-    /// Deletes the lease and its keys in one revision, and returns whether it has finished. I10: it is called only for
-    /// a committed command that names this lease or its grant.
+    /// Deletes the lease and its keys in one revision, and returns whether it has finished. I10: it is called
+    /// only for a committed command that names this lease or its grant.
     pub(super) fn end_lease(
         &mut self,
         id: LeaseId,

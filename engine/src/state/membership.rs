@@ -1,5 +1,5 @@
-//! Who is in the cluster, as commands change it. What etcd refuses, and in which order, is refused here
-//! (etcd `server/etcdserver/api/membership`), but for what only a leader knows (`engine::membership`).
+//! Applies membership changes, with etcd's checks in etcd's order (etcd `server/etcdserver/api/membership`).
+//! The checks that need leader-only state are in `engine::membership`.
 
 use super::State;
 use crate::ids::MemberId;
@@ -7,7 +7,7 @@ use crate::membership::{ChangeRules, Member, MemberAttributes, MembershipChange}
 use crate::request::RequestError;
 
 impl State {
-    /// Makes a change, or refuses it and leaves all as it is.
+    /// Applies a change, or rejects it without any effect.
     pub(super) fn change_membership(
         &mut self,
         change: &MembershipChange,
@@ -56,8 +56,9 @@ impl State {
         Ok(())
     }
 
-    /// Of those that would vote, enough have started to be a quorum. A cluster of one may grow all the same, or none
-    /// could; and without a voter there is no cluster, whatever the operator allows.
+    /// Checks that the started voters form a quorum after the change. A single-member cluster is exempt when
+    /// it adds a voter, because it could never grow otherwise. Removing the last voter is rejected even
+    /// without the strict check.
     pub(crate) fn keeps_quorum(
         &self,
         change: &MembershipChange,
@@ -72,7 +73,7 @@ impl State {
                 return Ok(());
             }
             MembershipChange::Add { is_learner: false, .. } => (voters.len() + 1, started),
-            // It has caught up, so it has started.
+            // A promoted learner has caught up, so it has started.
             MembershipChange::Promote(_) => (voters.len() + 1, started + 1),
             MembershipChange::Remove(id) if !is_learner(*id) => (voters.len(), started),
             MembershipChange::Add { .. } | MembershipChange::Remove(_) | MembershipChange::Update { .. } => {
@@ -93,7 +94,8 @@ impl State {
         if is_taken { Err(RequestError::PeerUrlExists) } else { Ok(()) }
     }
 
-    /// The first incarnation stays: one that comes later speaks for a disk that was replaced.
+    /// Records a member's attributes. The first incarnation is permanent, and another one is ignored because
+    /// it indicates a replaced disk.
     pub(super) fn set_attributes(&mut self, attributes: &MemberAttributes) {
         // I20
         if let Some(member) = self.members.get_mut(&attributes.id)
@@ -113,7 +115,8 @@ mod tests {
     use super::*;
     use crate::membership::InitialCluster;
 
-    /// So many voters that have started, voters that have not, and learners, which have; ids from 1 in that order.
+    /// Builds a cluster of started voters, unstarted voters and started learners, with IDs from 1 in that
+    /// order.
     fn cluster(started: u64, silent: u64, learners: u64) -> State {
         let members = (1..=started + silent + learners).map(|id| {
             let mut member = Member::new(MemberId(id), vec![format!("http://m{id}")], id > started + silent);
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_leaves_a_quorum_of_voters_that_have_started() {
+    fn change_requires_quorum_of_started_voters() {
         let add = |is_learner| MembershipChange::Add {
             id: MemberId(99),
             peer_urls: vec!["http://new".to_owned()],

@@ -1,16 +1,16 @@
-//! The cluster's version: the oldest release among its members, as they say through the log. All that is written is in
-//! formats that it reads.
+//! The cluster version: the oldest release that the members have published through the log. All data is
+//! written in formats that this release can read.
 //!
-//! It goes up by itself once the last member was replaced by a later release. It goes down by one, and only where an
-//! operator asks for it, in two steps:
+//! The version rises automatically once the last member has been upgraded. It is lowered only at an
+//! operator's request, by one release, in two steps:
 //!
-//! 1. The downgrade is in the log. Whoever leads, and knows it, writes nothing from then on that the older release cannot
-//!    read.
-//! 2. That leader lowers the version. All entries behind this one are readable for the older release, whoever leads: a
-//!    member that has this entry knows that the first step is committed (`engine::releases`).
+//! 1. The downgrade is logged. From then on, a leader that is aware of it writes nothing that the older
+//!    release cannot read.
+//! 2. That leader lowers the version. The older release can read all later entries under any leader, because
+//!    a member that has this entry knows that the first step is committed (`engine::releases`).
 //!
-//! A member whose newest snapshot stands behind the second step can be replaced by the older release: it needs nothing from
-//! before it, of its own log or of others'. Once all are, the downgrade is over.
+//! Once a member's newest snapshot includes the second step, it can switch to the older release, because it
+//! needs no earlier entry from any log. The downgrade ends when all members have switched.
 
 use super::State;
 use crate::ids::MemberId;
@@ -18,18 +18,18 @@ use crate::release::{Release, TooNew};
 use crate::request::RequestError;
 
 impl State {
-    /// The oldest release among the members; `Release::FIRST` until each of them has said its own.
+    /// The oldest release among the members, or `Release::FIRST` until all have published theirs.
     pub fn cluster_version(&self) -> Release {
         self.version
     }
 
-    /// What the members are to go back to.
+    /// The target of the downgrade in progress, if any.
     pub fn downgrade(&self) -> Option<Release> {
         self.downgrade
     }
 
-    /// Whether this release can be a member of the cluster. The others go on without one that was removed: it has that to
-    /// say, and nothing else.
+    /// Checks that release `this` can be a member of the cluster. A removed member passes, so that it reports
+    /// its removal rather than a version mismatch.
     pub(crate) fn check_version(&self, member: MemberId, this: Release) -> Result<(), TooNew> {
         let found = self.version;
         if found > this && !self.removed.contains(&member) {
@@ -38,12 +38,13 @@ impl State {
         Ok(())
     }
 
-    /// What is written must be readable for this release.
+    /// The oldest release that must be able to read newly written data.
     pub(crate) fn oldest_reader(&self) -> Release {
         self.downgrade.map_or(self.version, |to| to.min(self.version))
     }
 
-    /// Whether the cluster can go back to this release now: by one minor version, and once at a time.
+    /// Checks that a downgrade to `to` can start: it must be one minor version lower, and no other may be in
+    /// progress.
     pub(crate) fn admits_downgrade(&self, to: Release) -> Result<(), RequestError> {
         match self.downgrade {
             Some(target) if to == target => Err(RequestError::DowngradeInProcess),
@@ -58,8 +59,8 @@ impl State {
         Ok(self.version)
     }
 
-    /// The members that went back already keep the version where it is. Where there is no downgrade, etcd says the same.
-    /// The answer is the version as it was before, as etcd's.
+    /// Cancels a downgrade. Members that have already downgraded keep the version from rising. As in etcd, it
+    /// succeeds even if there is no downgrade, and returns the previous version.
     pub(super) fn cancel_downgrade(&mut self) -> Release {
         let version = self.version;
         self.downgrade = None;
@@ -67,7 +68,7 @@ impl State {
         version
     }
 
-    /// A leader's second step. The downgrade may have been given up on its way.
+    /// The second step of a downgrade. Does nothing if the downgrade was canceled in the meantime.
     pub(super) fn lower_version(&mut self, to: Release) {
         if self.downgrade == Some(to) {
             probe!("version_lowered");
@@ -76,10 +77,10 @@ impl State {
         }
     }
 
-    /// A member has said its release, or is gone, or the downgrade is off.
+    /// Updates the version after a member published its release or was removed, or a downgrade changed.
     pub(super) fn settle_version(&mut self) {
         let releases = || self.members.values().map(|member| member.release);
-        // None, of a member that has yet to start, is less than any.
+        // A member that has not started has release `None`, which sorts first.
         let (Some(oldest), newest) = (releases().min().flatten(), releases().max().flatten()) else { return };
         if self.downgrade == Some(self.version) && (oldest, newest) == (self.version, Some(self.version)) {
             probe!("downgrade_finished");

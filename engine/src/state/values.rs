@@ -34,7 +34,7 @@ impl FilesUpdate {
 }
 
 impl State {
-    /// False if the command can be applied without loading a value, also after other commands.
+    /// Returns false if the command can be applied without loading a value, even after other commands.
     pub(crate) fn may_miss_values(&self, command: &Command) -> bool {
         let view = self.mvcc.current();
         match command {
@@ -44,7 +44,8 @@ impl State {
         }
     }
 
-    /// The stored values that applying a command would bring into memory. 0 if the caller may not even learn their size.
+    /// The size of the stored values that applying a command would load. Returns 0 for an unauthorized
+    /// caller, which must not learn their size.
     pub(crate) fn read_bytes(&self, caller: &Caller, command: &Command) -> u64 {
         let (view, mut looks_left) = (self.mvcc.current(), txn::COMPARE_LOOKS_MAX);
         let size_bytes = match command {
@@ -57,7 +58,7 @@ impl State {
         if size_bytes > 0 && self.authorize(caller, command).is_ok() { size_bytes } else { 0 }
     }
 
-    /// `None` if the first command can be applied now.
+    /// The values to load before applying `proposals`, or `None` if the first command can be applied now.
     pub(crate) fn missing_values(&self, proposals: &[Proposal]) -> Option<Missing> {
         let (first, later) = proposals.split_first()?;
         let mut needs = Some(self.needs(first)).filter(|needs| !needs.is_empty())?;
@@ -118,7 +119,7 @@ impl State {
         update.apply(self.mvcc.values_mut(), &mut self.flushed_leases);
     }
 
-    /// Takes over the updates that another copy of this state has received.
+    /// Copies the file updates that another copy of this state has received.
     pub(crate) fn copy_files_from(&mut self, other: &State) {
         self.mvcc.values_mut().files.clone_from(&other.values().files);
         self.flushed_leases = other.flushed_leases.clone();

@@ -4,7 +4,8 @@ use super::{State, StateView};
 use crate::membership::InitialCluster;
 
 impl StateView {
-    /// I26: the members and their versions, at the same position of the log. Everything else is as in a new cluster.
+    /// I26: the members and their versions, at the same position of the log. Everything else is as in a new
+    /// cluster.
     #[doc(hidden)]
     #[must_use]
     pub fn for_witness(self) -> StateView {

@@ -1,4 +1,4 @@
-//! Refusals that need no store: list sizes at every nesting level, and keys written twice on one path.
+//! Validation that needs no store: list sizes at every nesting level, and keys written twice on one path.
 
 use crate::command::TXN_DEPTH_MAX;
 use crate::key_range::KeyRange;
@@ -7,14 +7,15 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Checks a transaction as etcd's `checkTxnRequest` and `checkIntervals` do, and hands it back.
+/// Validates a transaction like etcd's `checkTxnRequest` and `checkIntervals`, and returns it.
 ///
-/// Each of its three lists may have `ops_max` members; a nested one what the longest list of its parent left.
+/// Each of its three lists may have `ops_max` elements. The limit of a nested transaction is its parent's
+/// limit minus the length of the parent's longest list.
 ///
 /// # Errors
-/// `TooManyOps`; `DuplicateKey` where one path puts a key twice, or puts a key inside a range with an end that it
-/// deletes. Deleting twice is fine, and so are two branches of a nested transaction that put the same key: only one
-/// of them runs.
+/// `TooManyOps` if a limit is exceeded. `DuplicateKey` if one path puts a key twice, or puts a key inside a
+/// bounded range that it deletes. Deleting a key twice is allowed. Both branches of a nested transaction may
+/// put the same key, because only one of them runs.
 pub fn check(txn: Txn, ops_max: usize) -> Result<Txn, RequestError> {
     check_sizes(&txn, ops_max, 0)?;
     for branch in [&txn.success, &txn.failure] {
@@ -25,7 +26,8 @@ pub fn check(txn: Txn, ops_max: usize) -> Result<Txn, RequestError> {
     Ok(txn)
 }
 
-/// False for a branch that deletes nothing and puts distinct keys. One sort is cheaper than merging the keys of every level.
+/// False for a branch that deletes nothing and puts distinct keys. One sort is cheaper than merging the keys
+/// of every level.
 fn may_overlap(branch: &[TxnOp]) -> bool {
     let mut keys = Vec::new();
     if !collect_puts(branch, &mut keys) {
@@ -61,7 +63,7 @@ fn check_sizes(txn: &Txn, ops_max: usize, depth: usize) -> Result<(), RequestErr
     Ok(())
 }
 
-/// What one branch may write, whichever way its nested transactions go.
+/// The keys that a branch may write, over all paths through its nested transactions.
 #[derive(Default)]
 struct Writes {
     puts: BTreeSet<Bytes>,
@@ -70,7 +72,8 @@ struct Writes {
 
 fn writes_of(ops: &[TxnOp]) -> Result<Writes, RequestError> {
     let mut all = Writes::default();
-    // A level's own deletes count before anything else of it: its nested transactions' puts are held against them.
+    // Collect this level's deletes first, so that the puts of its nested transactions are checked against
+    // them.
     for op in ops {
         if let TxnOp::DeleteRange(delete) = op {
             all.deletes.add(&delete.range);
@@ -93,7 +96,7 @@ impl Writes {
     fn add_nested(&mut self, nested: &Txn) -> Result<(), RequestError> {
         let success = writes_of(&nested.success)?;
         let failure = writes_of(&nested.failure)?;
-        // Only one of the branches runs: a key in both is put once.
+        // Only one branch runs, so a key in both counts as one put.
         let puts = union(success.puts, failure.puts);
         if self.deletes.hit_any(&puts) {
             return Err(RequestError::DuplicateKey);
@@ -114,14 +117,15 @@ impl Writes {
     }
 }
 
-/// Moves the fewer to the more: however deep transactions nest, a key is moved only where the set it is in doubles.
+/// Merges the smaller set into the larger. A key moves only when its set doubles, however deep the nesting
+/// is.
 fn union(one: BTreeSet<Bytes>, other: BTreeSet<Bytes>) -> BTreeSet<Bytes> {
     let (mut more, fewer) = if one.len() < other.len() { (other, one) } else { (one, other) };
     more.extend(fewer);
     more
 }
 
-/// Disjoint spans, from a key to the first past it.
+/// Disjoint half-open key intervals.
 #[derive(Default)]
 struct Spans {
     by_start: BTreeMap<Bytes, Bytes>,
@@ -137,13 +141,13 @@ impl Spans {
             }
             KeyRange::Span { start, end } if start < end => self.add_span(start.clone(), end.clone()),
             KeyRange::Span { .. } => {}
-            // Here etcd reads the zero byte that stands for "no end" as a key, which is below every other: so a
-            // delete of all keys from one on forbids no put.
+            // etcd's check treats the zero byte that means "no end" as an ordinary key, which sorts first. An
+            // open-ended delete therefore conflicts with no put.
             KeyRange::From(_) => {}
         }
     }
 
-    /// The fewer to the more, as in `union`.
+    /// Merges the smaller set into the larger, like `union`.
     fn add_all(&mut self, mut other: Spans) {
         if self.by_start.len() < other.by_start.len() {
             std::mem::swap(self, &mut other);
@@ -153,7 +157,8 @@ impl Spans {
         }
     }
 
-    /// Adds a span, swallowing those it touches so that `contains` has one candidate.
+    /// Adds a span and merges it with those that it overlaps or touches, so that `contains` has only one
+    /// candidate.
     fn add_span(&mut self, mut start: Bytes, mut end: Bytes) {
         while let Some((first, last)) = self.touching(&start, &end) {
             self.by_start.remove(&first);
@@ -173,7 +178,7 @@ impl Spans {
         candidate.is_some_and(|(_, end)| key < end)
     }
 
-    /// Whether any of the keys is in any span; looks up the fewer in the more.
+    /// Whether any of the keys is in any span. Iterates over the smaller of the two sets.
     fn hit_any(&self, keys: &BTreeSet<Bytes>) -> bool {
         if keys.len() < self.by_start.len() {
             return keys.iter().any(|key| self.contains(key));

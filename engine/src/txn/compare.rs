@@ -1,18 +1,19 @@
-//! The comparisons, and which way each transaction on the path goes.
+//! Evaluates compares, and selects the branch of each transaction on the path.
 
 use crate::mvcc::{Need, RecordRef, View};
 use crate::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
 use std::cmp::Ordering;
 
-/// The most looks that apply spends on the compares of a transaction, including nested ones: a few milliseconds. The leader
-/// evaluates costlier compares before it proposes them. Members that differ in this limit, or in how they count, would diverge.
+/// The maximum number of looks that apply spends on the compares of a transaction, including nested ones.
+/// They take a few milliseconds. The leader evaluates costlier compares before it proposes them. Members that
+/// differ in this limit, or in how they count, would diverge.
 pub const COMPARE_LOOKS_MAX: u64 = 20_000;
-/// Finding the first key of a compare takes as long as this many looks at the next one.
+/// The cost in looks of seeking to the first key of a compare.
 pub(super) const COMPARE_LOOKS: u64 = 8;
-/// Comparing so many bytes of a value takes the time of a look at a key.
+/// Comparing this many bytes of a value costs one look.
 const BYTES_PER_LOOK: usize = 1024;
 
-/// Which branch runs: this transaction's, then those of the nested ones on that branch, in order, each with its own.
+/// The branch that a transaction takes, and recursively those of the nested transactions on that branch.
 #[derive(Debug, PartialEq)]
 pub(super) struct Path {
     pub(super) succeeded: bool,
@@ -32,14 +33,15 @@ impl Path {
     }
 }
 
-/// Decides the whole path against the store as it is before the transaction. `None` where that takes more looks than are
-/// left, or values that are not in memory; the looks that were taken are taken off.
+/// Computes the whole path against the store before the transaction, and deducts the cost from `looks_left`.
+/// Returns `None` if that budget runs out, or if it needs values that are not in memory.
 pub(super) fn path(view: &View, txn: &Txn, looks_left: &mut u64) -> Option<Path> {
     let mut missing = Vec::new();
     speculate(view, txn, looks_left, &mut missing).filter(|_| missing.is_empty())
 }
 
-/// Like `path`, but assumes that a compare holds for a value that is not in memory, and adds the value to `missing`.
+/// Like `path`, but assumes that a compare holds for a value that is not in memory, and adds the value to
+/// `missing`.
 pub(super) fn speculate(
     view: &View,
     txn: &Txn,
@@ -74,7 +76,7 @@ fn resolved(txn: &Txn, path: &Path) -> Txn {
     Txn { compares: Vec::new(), success: ops.collect(), failure: Vec::new() }
 }
 
-/// In order, up to the first that does not hold.
+/// Evaluates the compares in order, and stops at the first that fails.
 fn all_hold(
     view: &View,
     compares: &[Compare],
@@ -89,8 +91,8 @@ fn all_hold(
     Some(true)
 }
 
-/// Looks at live keys alone, up to the first for which it does not hold: the members have swept different parts of what a
-/// compaction made forgotten, and must count alike.
+/// Evaluates one compare, and stops at the first key for which it fails. Only live keys are visited, because
+/// the cost must be equal on all members regardless of the progress of their sweeps.
 fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec<Need>) -> Option<bool> {
     *looks_left = looks_left.checked_sub(COMPARE_LOOKS)?;
     let mut is_any = false;
@@ -106,7 +108,8 @@ fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec
     Some(is_any || holds_if_absent(view, compare))
 }
 
-/// The API cannot tell an absent value from an empty one, so etcd lets no comparison with it hold.
+/// The API cannot distinguish an absent value from an empty one, so etcd fails every value compare on a
+/// missing key.
 pub(super) fn holds_if_absent(view: &View, compare: &Compare) -> bool {
     !matches!(compare.operand, CompareOperand::Value(_))
         && ordering(view, compare, None).is_ok_and(|ordering| holds_for(compare, ordering))
@@ -142,7 +145,7 @@ pub(super) fn ordering(view: &View, compare: &Compare, record: Option<&RecordRef
     })
 }
 
-/// Reads no more of the stored value than the operand is long, which `looks` bounds.
+/// Reads at most `operand.len()` bytes of the stored value, which `looks` accounts for.
 fn value_ordering(
     view: &View,
     record: &RecordRef,

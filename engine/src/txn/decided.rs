@@ -1,15 +1,16 @@
-//! Rewrites a transaction whose compares the leader has evaluated, so that members of every release apply it cheaply.
+//! Rewrites a transaction whose compares the leader has evaluated, so that members of every release apply it
+//! cheaply.
 //!
-//! Compares that hold are dropped, and those that fail become one that never holds. If even those are too many for apply, the
-//! transactions that fail have their branches swapped instead. They then report success, which the member that has the
-//! client's original corrects.
+//! Compares that hold are dropped, and those that fail are replaced by one that never holds. If even those
+//! are too many for apply, the failing transactions have their branches swapped instead. They then report
+//! success, and the member that holds the client's original request corrects the response.
 
 use super::compare::{COMPARE_LOOKS, COMPARE_LOOKS_MAX, Path};
 use crate::request::{
     Compare, CompareOperand, CompareResult, RangeRequest, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 
-/// `may_swap` is whether the member that answers the client calls `restore_results`.
+/// `may_swap` is whether the member that responds to the client calls `restore_results`.
 pub(super) fn decided(txn: &Txn, path: &Path, may_swap: bool) -> Txn {
     let looks = failures(path) * (COMPARE_LOOKS + 1);
     rewritten(txn, path, may_swap && looks > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX))
@@ -19,8 +20,8 @@ fn failures(path: &Path) -> u64 {
     u64::from(!path.succeeded) + path.nested.iter().map(failures).sum::<u64>()
 }
 
-/// The other branch stays, because permissions and the NOSPACE alarm apply to both. What is added needs no permission that the
-/// client's compares did not.
+/// The other branch is kept, because permissions and the NOSPACE alarm apply to both. The added compare or
+/// range needs no permission beyond those of the client's compares.
 fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
     let ops = path.ops(txn).map(|op| match op {
         (TxnOp::Txn(nested), Some(path)) => TxnOp::Txn(rewritten(nested, path, swaps)),
@@ -31,7 +32,7 @@ fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
     }
     let (range, mut other) = (txn.compares[0].range.clone(), txn.success.clone());
     if !swaps {
-        // It fails at the first key.
+        // This compare fails at the first key.
         let never = Compare { range, result: CompareResult::Less, operand: CompareOperand::Version(0) };
         return Txn { compares: vec![never], success: other, failure: ops.collect() };
     }
@@ -42,7 +43,7 @@ fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
     Txn { compares: Vec::new(), success: ops.collect(), failure: other }
 }
 
-/// Turns the response to `applied` into that to `original`.
+/// Converts the response to `applied` into the response to `original`.
 pub(crate) fn restore_results<R>(original: &Txn, applied: &Txn, response: &mut TxnResponse<R>) {
     let applied_ops = if response.succeeded { &applied.success } else { &applied.failure };
     if response.succeeded && applied.failure != original.failure {

@@ -1,7 +1,8 @@
-//! Evaluates compares that are too costly for apply. The leader then proposes the transaction with their results.
+//! Evaluates compares that are too costly for apply. The leader then proposes the transaction with their
+//! results.
 //!
-//! The work is done in slices, outside the main loop. Writes continue meanwhile, so the result for an older view must be
-//! brought up to date. That takes only a look at the keys that have changed since.
+//! The work is done in slices, outside the main loop. Writes continue meanwhile, so the result for an older
+//! view must be brought up to date, which requires rechecking only the keys that have changed since.
 
 use super::compare::{
     COMPARE_LOOKS, COMPARE_LOOKS_MAX, Path, holds_for, holds_if_absent, looks, looks_per_key, ordering,
@@ -14,12 +15,12 @@ use bytes::Bytes;
 
 /// One slice takes a few milliseconds.
 const SLICE_LOOKS: u64 = 100_000;
-/// The values that are loaded between two slices.
+/// The maximum size of the values loaded between two slices.
 const SLICE_VALUE_BYTES: usize = 4 * 1024 * 1024;
-/// What a loaded value takes besides its bytes.
+/// The memory overhead per loaded value.
 const VALUE_OVERHEAD_BYTES: usize = 256;
 
-/// Whether the compares could exceed `COMPARE_LOOKS_MAX` at apply. Without a view, every range could.
+/// Whether the compares could exceed `COMPARE_LOOKS_MAX` at apply. Without a view, any range compare could.
 pub(crate) fn is_costly(txn: &Txn, view: Option<&View>) -> bool {
     looks_max(txn, view) > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX)
 }
@@ -42,7 +43,7 @@ fn nested(ops: &[TxnOp]) -> impl Iterator<Item = &Txn> {
     ops.iter().filter_map(|op| if let TxnOp::Txn(txn) = op { Some(txn) } else { None })
 }
 
-/// The compares of one transaction, and how far they have been evaluated.
+/// The incremental evaluation of one transaction's compares.
 #[derive(Debug)]
 pub struct Evaluation {
     txn: Txn,
@@ -52,7 +53,7 @@ pub struct Evaluation {
     path: Option<Path>,
 }
 
-/// For one transaction. The lists grow as far as the evaluation has come.
+/// The progress within one transaction. The lists grow as the evaluation advances.
 #[derive(Debug, Default)]
 struct Progress {
     compares: Vec<Checked>,
@@ -119,8 +120,9 @@ impl Evaluation {
         self.path.is_some()
     }
 
-    /// Continues with a later view of the same store, for one slice. If that is enough, it returns a transaction with cheap
-    /// compares that has the same effect on this view (see `decided`).
+    /// Switches to a later view of the same store, and evaluates one more slice. If that finishes the
+    /// evaluation, returns a transaction with cheap compares that has the same effect on this view (see
+    /// `decided`).
     pub(crate) fn decide_at(&mut self, view: &View, may_swap: bool) -> Option<Txn> {
         assert!(view.revision() >= self.view.revision(), "{view:?} is older than {:?}", self.view);
         if view.revision() > self.view.revision() {
@@ -136,7 +138,8 @@ impl Evaluation {
     }
 }
 
-/// The methods return `None` when the slice is used up. They assume that a compare holds for a value that is missing.
+/// One slice of an evaluation. Its methods return `None` when its budget runs out, and assume that a compare
+/// holds for a value that is not loaded.
 struct Slice<'a> {
     view: &'a View,
     looks_left: u64,
@@ -189,7 +192,7 @@ impl Slice<'_> {
         }
     }
 
-    /// `None` if the value is missing.
+    /// Compares one record. Returns `None` if its value is not loaded.
     fn check(&mut self, compare: &Compare, record: &RecordRef) -> Option<bool> {
         self.looks_left = self.looks_left.saturating_sub(looks(compare, record));
         let ordering = ordering(self.view, compare, Some(record)).map_err(|(stub, bytes_max)| {

@@ -1,4 +1,4 @@
-//! Refuse everything that can be refused, then run the chosen branch.
+//! Validates a transaction, and then runs the chosen branch.
 
 use super::Source;
 use super::compare::{self, COMPARE_LOOKS_MAX, Path};
@@ -20,14 +20,14 @@ pub(crate) struct Execution {
     path: Path,
     /// While the transaction is suspended, the last response is that of the unfinished operation.
     response: TxnResponse<TxnRange>,
-    /// For ranges.
+    /// The remaining budget for ranges.
     looks_left: u64,
 }
 
 /// Evaluates the compares and validates the selected operations. Changes nothing.
 ///
 /// # Errors
-/// `TooManyKeysCompared`, or whatever `refusals` finds.
+/// `TooManyKeysCompared`, or any error from `refusals`.
 pub(crate) fn begin(
     write: &mut Write<'_>,
     leases: &mut Lessor,
@@ -45,7 +45,8 @@ pub(crate) fn begin(
 }
 
 impl Execution {
-    /// Runs operations until they are done or would delete more than `keys_left` keys. Returns whether they are done.
+    /// Runs operations until they are done or would delete more than `keys_left` keys. Returns whether they
+    /// are done.
     pub(crate) fn resume(
         &mut self,
         write: &mut Write<'_>,
@@ -69,11 +70,11 @@ fn nothing_run(path: &Path) -> TxnResponse<TxnRange> {
     TxnResponse { succeeded: path.succeeded, responses: Vec::new() }
 }
 
-/// Looks for a reason to refuse, in the order of the operations, against the store as it was before: a revision that
-/// is compacted or in the future, a lease that is not there, a key that must exist and does not.
+/// Validates the operations in order, against the store before the transaction. Fails on a compacted or
+/// future revision, a missing lease, or a missing key that must exist.
 ///
-/// A negative revision is compared like any other here, so that a compacted store refuses it: 0 alone means the
-/// current revision inside a transaction (etcd's `checkRange`).
+/// Inside a transaction only 0 means the current revision (etcd's `checkRange`). A negative revision is
+/// compared like any other, so a compacted store rejects it.
 pub(super) fn refusals(
     source: &impl Source,
     leases: Option<&Lessor>,
@@ -83,8 +84,8 @@ pub(super) fn refusals(
     look_for_refusals(source, leases, txn, path, &mut None)
 }
 
-/// `emptied_from`: no key from this one on is there any more where the operation is that is looked at. Of all deletes
-/// only those without an end may hit a key that is put too (see `check`).
+/// `emptied_from` is the lowest start of the open-ended deletes before the current operation. Only those
+/// deletes may overlap a put (see `check`).
 fn look_for_refusals<'t>(
     source: &impl Source,
     leases: Option<&Lessor>,
@@ -98,7 +99,7 @@ fn look_for_refusals<'t>(
             TxnOp::Put(put) => {
                 let leases = leases.expect("a transaction that puts is never evaluated from a view");
                 check_put(source, leases, put)?;
-                // etcd finds this out when the delete is done already, and its members end, all of them.
+                // etcd detects this only after the delete has run, which crashes all its members.
                 if keeps(put) && emptied_from.is_some_and(|start| *start <= put.key) {
                     return Err(RequestError::KeyNotFound);
                 }
@@ -141,15 +142,15 @@ fn check_put(source: &impl Source, leases: &Lessor, put: &PutRequest) -> Result<
     Ok(())
 }
 
-/// Whether its key must be there.
+/// Whether the put keeps the existing value or lease, and so requires the key to exist.
 fn keeps(put: &PutRequest) -> bool {
     put.value == PutValue::Keep || put.lease == PutLease::Keep
 }
 
-/// A plain put, inside an open write.
+/// Runs a standalone put inside an open write.
 ///
 /// # Errors
-/// `LeaseNotFound`, `KeyNotFound`; then nothing was changed.
+/// `LeaseNotFound` or `KeyNotFound`, in which case nothing was changed.
 pub(crate) fn put(
     write: &mut Write<'_>,
     leases: &mut Lessor,
@@ -187,7 +188,7 @@ fn put_checked(write: &mut Write<'_>, leases: &mut Lessor, request: &PutRequest)
             leases.detach(prev_lease, &request.key);
         }
         if lease != LeaseId(0) {
-            // A copy: the request's key is a slice of a whole log entry.
+            // Copy the key, because it is a slice of a whole log entry.
             leases.attach(lease, Bytes::copy_from_slice(&request.key));
         }
     }
@@ -199,7 +200,8 @@ pub(crate) fn nothing_deleted() -> DeleteRangeResponse {
     DeleteRangeResponse { deleted: 0, prev_kvs: Vec::new() }
 }
 
-/// Deletes up to `keys_left` keys and adds them to `response`. Returns whether the range is now empty. Never rejected.
+/// Deletes up to `keys_left` keys and adds them to `response`. Returns whether the range is now empty. Never
+/// rejected.
 pub(crate) fn delete_range(
     write: &mut Write<'_>,
     leases: &mut Lessor,
@@ -227,7 +229,8 @@ struct Runner<'a, 'store> {
 }
 
 impl Runner<'_, '_> {
-    /// Continues with the operation of the last response in `branch`, if any. Returns whether the branch is done.
+    /// Continues with the operation of the last response in `branch`, if any. Returns whether the branch is
+    /// done.
     fn run_branch(&mut self, txn: &Txn, path: &Path, branch: &mut TxnResponse<TxnRange>) -> bool {
         let mut suspended = branch.responses.pop();
         for (op, nested) in path.ops(txn).skip(branch.responses.len()) {
@@ -277,7 +280,7 @@ impl Runner<'_, '_> {
     }
 }
 
-/// Evaluates a range while that takes few looks, of which one is for the range itself.
+/// Evaluates a range if it fits the budget, and defers it otherwise. The range itself costs one look.
 fn run_range(write: &Write<'_>, range: &RangeRequest, looks_left: &mut u64) -> TxnRange {
     let found = looks_left.checked_sub(1).and_then(|left| {
         *looks_left = left;
@@ -292,7 +295,7 @@ fn run_range(write: &Write<'_>, range: &RangeRequest, looks_left: &mut u64) -> T
     }
 }
 
-/// Runs a branch of ranges against an unchanging view; `None` where that takes more looks at keys than are left.
+/// Runs a read-only branch against a view. Returns `None` if `keys_left` runs out.
 pub(super) fn read(
     view: &View,
     txn: &Txn,

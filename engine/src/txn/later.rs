@@ -1,33 +1,33 @@
-//! Ranges of a writing transaction that are too large to be evaluated while it is applied.
+//! Deferred ranges: those of a write transaction that are too large to evaluate during apply.
 //!
-//! They change nothing, so nobody but the waiting client needs their answers. What each of them saw ends at a position
-//! within the transaction's own revision, and can still be read when the transaction is done, from a view, on any thread
-//! (`Unfinished::finish`). Members without a waiting client drop it.
+//! Ranges have no side effects, so only the waiting client needs their results. Each one sees the store up to
+//! a position within the transaction's revision, so it can be evaluated afterwards from a view, on any thread
+//! (`Unfinished::finish`). Members without a waiting client skip it.
 
 use crate::mvcc::{LaterRange, Listing, Need, View};
 use crate::request::{RangeResponse, TxnOpResponse, TxnResponse};
 
-/// Looks at a key, at most, for all ranges of a transaction together while it is applied: below half a millisecond. The
-/// first range that takes more, and all after it, are left for later.
+/// The maximum number of looks for all ranges of a transaction during apply, which take under half a
+/// millisecond. The first range that exceeds it and all later ones are deferred.
 pub const RANGE_LOOKS_MAX: u64 = 2_000;
 
-/// The answer to a range of a transaction that was applied. As large as what is found: then the list of a transaction's
-/// answers becomes the finished one where it stands, and is never there twice.
+/// The result of a range in an applied transaction. It has the same size as `RangeResponse`, so that the list
+/// of results can be converted in place rather than copied.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TxnRange {
-    /// Small, and evaluated.
+    /// A small range that has been evaluated.
     Found(RangeResponse),
-    /// To be evaluated.
+    /// A deferred range.
     Later(Box<LaterRange>),
 }
 
 const _: () = assert!(size_of::<TxnRange>() == size_of::<RangeResponse>());
 
-/// What a transaction did, without the answers to some of its ranges.
+/// A transaction's response that lacks the results of its deferred ranges.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unfinished(pub(crate) TxnResponse<TxnRange>);
 
-/// The response, where nothing was left for later.
+/// Returns the final response, or `Unfinished` if any range was deferred.
 pub(super) fn finished(response: TxnResponse<TxnRange>) -> Result<TxnResponse, Unfinished> {
     if has_later(&response) {
         return Err(Unfinished(response));
@@ -39,12 +39,12 @@ pub(super) fn finished(response: TxnResponse<TxnRange>) -> Result<TxnResponse, U
 }
 
 impl Unfinished {
-    /// As far as it is known.
+    /// The partial response.
     pub(crate) fn response(&self) -> &TxnResponse<TxnRange> {
         &self.0
     }
 
-    /// The ranges that are left.
+    /// The deferred ranges.
     pub(crate) fn ranges(&self) -> Vec<&LaterRange> {
         later_ranges(&self.0)
     }
@@ -54,7 +54,7 @@ impl Unfinished {
         self.ranges().into_iter().flat_map(|range| view.missing_for_later_range(range)).collect()
     }
 
-    /// Like `finish`, but leaves ranges in key order to be scanned.
+    /// Like `finish`, but returns scans for the ranges that are sorted by key.
     pub(crate) fn list(self, view: &View) -> TxnResponse<Listing> {
         with_ranges(self.0, &|range| match range {
             TxnRange::Found(found) => Listing::Found(found),
@@ -62,7 +62,8 @@ impl Unfinished {
         })
     }
 
-    /// Evaluates what was left, however long it takes. The view is of the state as the transaction left it.
+    /// Evaluates the deferred ranges without a work limit. `view` must be the state right after the
+    /// transaction.
     pub fn finish(self, view: &View) -> TxnResponse {
         with_ranges(self.0, &|range| match range {
             TxnRange::Found(found) => found,

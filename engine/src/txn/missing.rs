@@ -1,7 +1,9 @@
-//! The stored values that a request must read to run, and that a paged store does not have in memory.
+//! Finds the stored values that a request needs in order to run, and that a paged store does not have in
+//! memory.
 //!
-//! Which compares run depends on the values of earlier ones, so callers load what is missing and ask again until nothing
-//! is. Values that are only returned to the client are not listed: the server loads those afterwards.
+//! Which compares run depends on the results of earlier ones, so callers load the missing values and retry
+//! until none are missing. Values that are only returned to the client are not listed, because the server
+//! loads those afterwards.
 
 use super::compare::{self, COMPARE_LOOKS_MAX, Path};
 use crate::key_range::KeyRange;
@@ -17,7 +19,8 @@ pub(crate) fn missing_for_put(view: &View, put: &PutRequest) -> Option<Need> {
     if put.value == PutValue::Keep { missing_value(view, &put.key) } else { None }
 }
 
-/// False if nothing is missing on any path. That remains so after other writes, because their values are buffered.
+/// Returns false if no path can need a value that is not in memory. Later writes do not change that, because
+/// their values are buffered.
 pub(crate) fn may_miss_values(view: &View, txn: &Txn) -> bool {
     let compare_may_miss = |compare: &Compare| match (&compare.operand, &compare.range) {
         (CompareOperand::Value(_), KeyRange::One(key)) => missing_value(view, key).is_some(),
@@ -69,7 +72,8 @@ pub(crate) fn kept_bytes(view: &View, put: &PutRequest) -> u64 {
     kept.map_or(0, |record| record.value_bytes() as u64)
 }
 
-/// The most that a transaction reads of stored values, apart from compares of one key, which read no more than they contain.
+/// An upper bound on the bytes of stored values that a transaction reads. It excludes single-key compares,
+/// which read no more than the size of their operand.
 pub(crate) fn read_bytes(view: &View, txn: &Txn, looks_left: &mut u64) -> u64 {
     let mut compared_bytes = 0;
     for compare in txn.compares.iter().filter(|compare| !matches!(compare.range, KeyRange::One(_))) {

@@ -1,18 +1,20 @@
-//! etcd's txn: compare, then one branch or the other, as one revision.
+//! etcd's Txn, which evaluates compares and then runs one of two branches as a single revision.
 //!
-//! Three steps, in this order, so that a transaction happens whole or not at all:
+//! Three steps make a transaction atomic:
 //!
-//! 1. every comparison on the path is evaluated against the store as it was *before* the transaction, those of
-//!    nested transactions too (`compare`);
-//! 2. everything that can be refused on that path (a revision, a lease, a key that must exist) is looked at, still
-//!    against the store as it was (`refusals` in `execute`);
-//! 3. only then are the operations run, each seeing the writes before it (`execute`). Nothing can fail any more.
+//! 1. Every compare on the path, including those of nested transactions, is evaluated against the store as it
+//!    was *before* the transaction (`compare`).
+//! 2. Every operation on that path is validated against the same state: its revision, its lease, and any key
+//!    that must exist (`refusals` in `execute`).
+//! 3. The operations run, each seeing the earlier writes (`execute`). This step cannot fail.
 //!
-//! A member does nothing else while it applies a transaction, so that work is bounded. The leader evaluates costly compares
-//! beforehand (`evaluation`), large ranges are evaluated afterwards (`later`), and deletes can be suspended (`Execution`).
+//! A member does nothing else while it applies a transaction, so that work is bounded. The leader evaluates
+//! costly compares beforehand (`evaluation`), large ranges are evaluated afterwards (`later`), and deletes
+//! can be suspended (`Execution`). Work is measured in *looks*, where one look is the cost of visiting one
+//! key.
 //!
-//! What can be refused without looking at the store (list sizes, duplicate keys) is refused by `check` before the
-//! transaction is proposed.
+//! `check` runs the validation that needs no store (list sizes, duplicate keys) before the transaction is
+//! proposed.
 
 mod check;
 mod compare;
@@ -40,9 +42,9 @@ pub(crate) use missing::{
     kept_bytes, may_miss_values, missing_for_put, missing_for_read, missing_for_write, read_bytes,
 };
 
-/// What a transaction is judged against: an unchanging view, or the store inside an open write.
+/// The state that a transaction is validated against: an immutable view, or the store inside an open write.
 pub(crate) trait Source {
-    /// The state so far.
+    /// The current state.
     fn current(&self) -> &View;
     /// The revision of the state before the transaction.
     fn base_revision(&self) -> i64;
@@ -74,13 +76,13 @@ impl Source for Write<'_> {
     }
 }
 
-/// A transaction of nothing but ranges (none nested): it needs no log entry.
+/// Whether a transaction has only ranges and no nested transactions. Such a transaction needs no log entry.
 pub fn is_read_only(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| matches!(op, TxnOp::Range(_)))
 }
 
-/// A read-only transaction that may be answered from this member's state as it is. One without operations is, as
-/// in etcd.
+/// Whether a transaction is read-only and may be served from this member's local state. As in etcd, this
+/// includes a transaction without operations.
 pub fn is_serializable(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| match op {
         TxnOp::Range(range) => range.serializable,
@@ -91,12 +93,12 @@ pub fn is_serializable(txn: &Txn) -> bool {
 /// Evaluates a read-only transaction against a view.
 ///
 /// # Errors
-/// `Compacted` or `FutureRevision`, where a range of the chosen branch asks for such a revision.
+/// `Compacted` or `FutureRevision`, if a range of the chosen branch requests such a revision.
 pub fn evaluate(view: &View, txn: &Txn) -> Result<TxnResponse, RequestError> {
     evaluate_small(view, txn, u64::MAX).expect("its values were provided")
 }
 
-/// As `evaluate`, where that takes no more than `keys_max` looks at a key; `None` where it takes more.
+/// Like `evaluate`, but returns `None` if it would visit more than `keys_max` keys.
 pub fn evaluate_small(view: &View, txn: &Txn, keys_max: u64) -> Option<Result<TxnResponse, RequestError>> {
     assert!(is_read_only(txn), "only read-only transactions leave the engine unapplied");
     let mut keys_left = keys_max;
@@ -107,7 +109,7 @@ pub fn evaluate_small(view: &View, txn: &Txn, keys_max: u64) -> Option<Result<Tx
     }
 }
 
-/// Like `evaluate`, but leaves ranges in key order to be scanned.
+/// Like `evaluate`, but returns scans for the ranges that are sorted by key.
 pub(crate) fn list(view: &View, txn: &Txn) -> Result<TxnResponse<Listing>, RequestError> {
     let path = compare::path(view, txn, &mut { u64::MAX }).expect("its values were provided");
     execute::refusals(view, None, txn, &path)?;

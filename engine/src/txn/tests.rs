@@ -1,4 +1,4 @@
-//! The rules of etcd's txn, as tables (docs/etcd-notes.md#transactions).
+//! Table tests of etcd's transaction semantics (docs/etcd-notes.md#transactions).
 
 mod evaluation;
 mod execute;
@@ -32,7 +32,7 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// a is a key, a..c a span, a.. everything from a on.
+/// Parses a range: `a` is one key, `a..c` a span, and `a..` all keys from `a` on.
 fn range(text: &str) -> KeyRange {
     match text.split_once("..") {
         None => KeyRange::One(bytes(text)),
@@ -73,7 +73,7 @@ fn holds(text: &str, result: CompareResult, operand: CompareOperand) -> Compare 
     Compare { range: range(text), result, operand }
 }
 
-/// A store and its leases, changed by transactions alone.
+/// A store and its leases, modified only by transactions.
 struct World {
     store: Store,
     leases: Lessor,
@@ -87,7 +87,7 @@ impl World {
         world.leases.grant(LeaseId(6), 60).expect("a new lease");
         let on_5 = put_with("b", PutValue::Set(bytes("o")), PutLease::Set(LeaseId(5)));
         for op in [put("a", "m"), put("b", "n"), on_5, put("c", "m")] {
-            world.run(&txn(vec![op], vec![])).expect("nothing to refuse");
+            world.run(&txn(vec![op], vec![])).expect("a valid transaction");
         }
         world
     }
@@ -108,7 +108,7 @@ impl World {
         compare::path(&self.store.view(), &txn, &mut 1_000).expect("a small store").succeeded
     }
 
-    /// Refused, and nothing is changed by it.
+    /// Asserts that the transaction fails with `error` and changes nothing.
     #[track_caller]
     fn assert_refused(&mut self, txn: &Txn, error: RequestError) {
         let before = (self.store.hash(), self.store.revision(), self.keys(5), self.keys(6));

@@ -1,8 +1,9 @@
-//! Watchers behind the store: reading history from their cursors, in slices.
+//! Catches up lagging watchers by reading the history in slices.
 //!
-//! A slice is read from the cursor furthest behind and serves every lagging watcher whose cursor lies in it, so a
-//! thousand watchers that resume together read history once. After the slice all their cursors stand at its end,
-//! but those whose streams ran full: they keep the revision they could not be sent, and wait for room.
+//! Each slice starts at the oldest cursor and serves every lagging watcher whose cursor lies in it, so a
+//! thousand watchers that resume together read the history once. Their cursors then move to the end of the
+//! slice. A watcher whose stream filled up stays at its first unsent revision and waits for the stream to
+//! drain.
 
 use super::fan_out::FanOut;
 use super::gathered::{is_window_full, size_bytes};
@@ -13,11 +14,12 @@ use super::watcher::Position;
 use crate::mvcc::{RecordRef, Store};
 use std::collections::BTreeMap;
 
-/// Slices read in one `pump`: a few milliseconds, so that nobody who is up to date notices.
+/// The slices read per `pump`. They take a few milliseconds, so synced watchers are not noticeably delayed.
 const SLICES_PER_PUMP: usize = 4;
 
 impl Hub {
-    /// Reads some slices of history for those who lag and have room. True where there is more to read.
+    /// Reads a few slices of history for the lagging watchers that are not blocked. Returns whether there is
+    /// more to read.
     pub(super) fn catch_up(&mut self, store: &Store) -> bool {
         for _ in 0..tunable!(WatchCatchUpSlices, SLICES_PER_PUMP) {
             self.cancel_compacted_watchers(store);
@@ -25,7 +27,7 @@ impl Hub {
                 continue;
             }
             let Some(&(from, _)) = self.catching_up.first() else { return false };
-            // I8: whoever is here was not cancelled, so its history is.
+            // I8: compacted watchers were just canceled, so the history of the others is available.
             let compacted = store.compacted_revision();
             assert!(from >= compacted, "a cursor at {from} reads a store compacted to {compacted}");
             let (window, end) = slice(store, from);
@@ -42,7 +44,8 @@ impl Hub {
         !self.catching_up.is_empty()
     }
 
-    /// Moves the cursors before `end` to there, and sends the responses that are full or reach the store's revision.
+    /// Advances all cursors before `end` to `end`, and sends the responses that are full or reach the store's
+    /// revision.
     fn serve_slice(&mut self, window: &[RecordRef], end: i64, store: &Store) {
         let is_last = end > self.revision || self.gathered.is_full();
         let mut matches = self.matches(window, Position::CatchingUp);
@@ -64,7 +67,7 @@ impl Hub {
         Vec::from_iter(self.cursors_before(end)).into_iter().for_each(|slot| self.place(slot, end));
     }
 
-    /// Sends what these watchers have gathered. Those with the same changes share one batch.
+    /// Sends the buffered changes of these watchers. Watchers with the same changes share one batch.
     fn send_gathered(&mut self, slots: Vec<Slot>, store: &Store) {
         let mut groups = BTreeMap::<Vec<(i64, u32)>, (Vec<RecordRef>, Vec<Slot>)>::new();
         for slot in slots {
@@ -96,7 +99,7 @@ impl Hub {
         }
     }
 
-    /// For a watcher whose stream has just had no room.
+    /// Blocks a watcher whose stream has just filled up.
     fn block(&mut self, slot: Slot, cursor: i64) {
         self.place(slot, cursor);
         assert_eq!(self.watcher_mut(slot).position, Position::Blocked, "only draining makes room");
@@ -106,8 +109,8 @@ impl Hub {
         self.catching_up.range(..(revision, Slot(0))).map(|(_, slot)| *slot)
     }
 
-    /// Whether the watchers that were up to date still wait for a published revision. Apply waits too, so that no
-    /// compaction overtakes them.
+    /// Whether previously synced watchers are still waiting for a published large revision. Apply waits too,
+    /// so that no compaction overtakes them.
     pub(crate) fn is_publishing(&self) -> bool {
         self.large.as_ref().is_some_and(|large| large.is_new)
     }
@@ -123,7 +126,8 @@ impl Hub {
         self.large = Some(LargeRevision::new(revision, is_new, watchers, store, self.random));
     }
 
-    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being prepared.
+    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being
+    /// prepared.
     fn continue_large_revision(&mut self, store: &Store) -> bool {
         let Some(mut large) = self.large.take() else { return false };
         if large.is_outdated(store) || self.waiting_for(large.revision).next().is_none() {
@@ -140,7 +144,7 @@ impl Hub {
         self.send_gathered(self.waiting_for(large.revision).filter(is_due).collect(), store);
         for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
             let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
-            // Otherwise the revision is prepared again.
+            // If the watcher has no group yet, its cursor stays, and the revision is prepared again.
             if let Some((batch, parts)) = large.parts_for(watcher, &mut self.ready.batches) {
                 let unsent = self.send_parts(slot, batch, &parts, large.revision);
                 self.place(slot, unsent.unwrap_or(large.revision + 1));
@@ -149,8 +153,8 @@ impl Hub {
         true
     }
 
-    /// Ends the watchers whose next revision is compacted away. One that stands exactly at the compacted revision
-    /// goes on: the changes of that revision are kept, tombstones included.
+    /// Cancels the watchers whose next revision is compacted. A watcher exactly at the compacted revision
+    /// continues, because the changes of that revision are retained, including tombstones.
     fn cancel_compacted_watchers(&mut self, store: &Store) {
         let lost: Vec<Slot> = self.cursors_before(store.compacted_revision()).collect();
         probe!("watcher_cancelled_by_compaction", !lost.is_empty());
@@ -158,7 +162,8 @@ impl Hub {
     }
 }
 
-/// Whole revisions of history from `from` on, and the first revision after them. It ends before a large revision.
+/// Reads whole revisions of history starting at `from`, and returns them with the next revision. Stops before
+/// a large revision.
 fn slice(store: &Store, from: i64) -> (Vec<RecordRef>, i64) {
     let mut window: Vec<RecordRef> = Vec::new();
     let (mut bytes, mut revision_start) = (0, 0);

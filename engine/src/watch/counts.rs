@@ -1,4 +1,4 @@
-//! How many streams and watchers there are, for whoever watches over a member.
+//! Stream and watcher statistics for monitoring.
 
 use super::hub::Hub;
 use super::watcher::Position;
@@ -17,22 +17,22 @@ pub struct LaggingWatcher {
     pub range: KeyRange,
     /// Includes revisions that change none of those keys.
     pub revisions_behind: u64,
-    /// Its stream is full.
+    /// Whether its stream is full.
     pub is_blocked: bool,
 }
 
 impl Hub {
-    /// How many streams there are.
+    /// The number of open streams.
     pub fn stream_count(&self) -> u64 {
         self.streams.len() as u64
     }
 
-    /// How many watchers there are.
+    /// The number of watchers.
     pub fn watcher_count(&self) -> u64 {
         (self.watchers.len() - self.free.len()) as u64
     }
 
-    /// How many of them lag: they read history, or would if their stream had room.
+    /// The number of lagging watchers, whether catching up or blocked by a full stream.
     pub fn slow_watcher_count(&self) -> u64 {
         let blocked: usize = self.streams.values().map(|stream| stream.blocked.len()).sum();
         (self.catching_up.len() + blocked) as u64
@@ -56,8 +56,8 @@ impl Hub {
         lagging.collect()
     }
 
-    /// How many of the published revisions were not looked at yet for the watcher that is furthest behind. Takes time for each
-    /// whose stream has no room.
+    /// The number of published revisions by which the slowest watcher lags. Takes time linear in the number
+    /// of blocked watchers.
     pub fn lag_revisions(&self) -> u64 {
         self.oldest_unsent_revision()
             .map_or(0, |revision| (self.revision + 1 - revision).max(0).unsigned_abs())

@@ -1,8 +1,8 @@
-//! From a window of changes to responses: which watcher sees which changes, each set of changes found once.
+//! Turns a window of changes into responses, building the events for each distinct set of changes once.
 //!
-//! Two watchers that see the same changes of a window, both with the previous values or both without, share one
-//! batch; the shell encodes it once. A batch is cut into responses between revisions, so that none becomes much
-//! larger than a fragment; a single revision is cut only for watchers that take fragments.
+//! Watchers that match the same changes of a window and have the same `prev_kv` share one batch, which the
+//! server encodes once. A batch is split into responses between revisions, so that none is much larger than a
+//! fragment. A single revision is split only for watchers that accept fragments.
 
 use super::range_map::Slot;
 use super::response::{Event, EventBatch, RESPONSE_BYTES};
@@ -17,34 +17,35 @@ const DENSE_FACTOR: usize = 8;
 pub(super) struct Part {
     pub(super) first: usize,
     pub(super) end: usize,
-    /// Of its first event.
+    /// The revision of its first event.
     pub(super) revision: i64,
-    /// The same revision goes on in the next part.
+    /// Whether the last revision continues in the next part.
     pub(super) fragment: bool,
-    /// The same revision began in the part before: once begun, it must be sent whole.
+    /// Whether the first revision began in the previous part. A revision that was started must be sent in
+    /// full.
     pub(super) continues: bool,
-    /// As `WatchResponse::size_bytes`.
+    /// The size as counted by `WatchResponse::size_bytes`.
     pub(super) bytes: usize,
 }
 
-/// A batch of the window and where it is cut.
+/// A batch of the window, and its split into responses.
 #[derive(Debug)]
 struct Cut {
     batch: usize,
     whole: Vec<Part>,
-    /// For watchers that take fragments.
+    /// The split for watchers that accept fragments.
     fragmented: Vec<Part>,
 }
 
-/// The batches made of one window so far, by what is in them.
+/// A cache of the batches built from one window, keyed by their contents.
 #[derive(Debug)]
 pub(super) struct FanOut<'a> {
     window: &'a [RecordRef],
     store: &'a Store,
     fragment_bytes: usize,
-    /// The window has all changes between its first and its last.
+    /// Whether the window has all changes between its first and its last.
     is_contiguous: bool,
-    /// By whether previous values are in it; then by positions in the window.
+    /// Indexed by `prev_kv`, and then keyed by the positions in the window.
     cuts: [BTreeMap<Vec<u32>, Cut>; 2],
 }
 
@@ -59,7 +60,7 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// For a window that has only some of the changes in its stretch of history.
+    /// Marks the window as holding only some of the changes in its range of revisions.
     pub(super) fn with_gaps(self) -> FanOut<'a> {
         FanOut { is_contiguous: false, ..self }
     }
@@ -68,8 +69,8 @@ impl<'a> FanOut<'a> {
         self.window.last().map_or(0, RecordRef::mod_revision)
     }
 
-    /// The batch of the changes at these positions, made and appended to `batches` if this is the first to ask,
-    /// and its parts.
+    /// Returns the index and the parts of the batch for the changes at `positions`. The batch is built and
+    /// appended to `batches` on first use.
     pub(super) fn batch(
         &mut self,
         positions: &[u32],
@@ -107,8 +108,9 @@ impl<'a> FanOut<'a> {
     }
 }
 
-/// A change, with the key as the previous revision left it. A creation has no previous key, even if its own revision
-/// deleted the key first. `superseded` is the key's version before this one, if the caller has it.
+/// Builds the event for a change. Its previous value is the key's version at the previous revision. A
+/// creation has none, even if its own revision deleted the key first. `superseded` is the key's version
+/// before this one, if the caller has it.
 pub(super) fn event(
     store: &Store,
     record: RecordRef,
@@ -126,7 +128,8 @@ pub(super) fn event(
     Event { record, prev }
 }
 
-/// Cuts events into responses: between revisions where the next would not fit, and inside one only if `fragment`.
+/// Splits events into responses. It splits between revisions if the next would not fit, and within a revision
+/// only if `fragment` is set.
 fn cut(events: &[Event], sizes: &[usize], fragment_bytes: usize, fragment: bool) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut first = 0;
@@ -169,7 +172,8 @@ fn cut(events: &[Event], sizes: &[usize], fragment_bytes: usize, fragment: bool)
     parts
 }
 
-/// I7: the parts are all of the events, in order, and end where a revision does, but for fragments that were asked for.
+/// Checks I7: the parts cover all events in order and end at revision boundaries, except for requested
+/// fragments.
 fn check_parts(parts: &[Part], events: &[Event], fragment: bool) {
     let mut first = 0;
     for part in parts {
@@ -186,8 +190,8 @@ fn check_parts(parts: &[Part], events: &[Event], fragment: bool) {
     assert_eq!(first, events.len(), "the parts are all of the events");
 }
 
-/// Who sees which position of a window, from pairs in any order: one run per watcher, positions ascending. The
-/// watcher with the oldest change is first: where a stream has no room for all, they take turns.
+/// Groups unordered pairs by watcher, with ascending positions. The watcher with the oldest change comes
+/// first, so that watchers take turns on a stream that lacks room for all of them.
 pub(super) fn by_watcher(mut pairs: Vec<(Slot, u32)>) -> Vec<(Slot, Vec<u32>)> {
     pairs.sort_unstable();
     let mut runs: Vec<(Slot, Vec<u32>)> = pairs

@@ -1,23 +1,24 @@
-//! The changes that lagging watchers have passed in the history, and that do not fill a response yet.
+//! Buffers the changes that lagging watchers have read from the history until they fill a response.
 //!
-//! History is read in slices of bounded work. Sending each slice would let unrelated changes split a watcher's response, and a client
-//! that resumes from a header would then skip events that etcd sends together.
+//! History is read in slices of bounded work. Sending each slice would let unrelated changes split a
+//! watcher's response, and a client that resumes from a header would then skip events that etcd sends
+//! together.
 
 use super::range_map::Slot;
 use crate::mvcc::RecordRef;
 use std::collections::BTreeMap;
 
-/// A window of this many changes is fanned out even before `pump`, because its responses count against the streams' limits
-/// only from then on.
+/// A window of this many changes is fanned out even before `pump`, because its responses count against the
+/// streams' limits only from then on.
 pub(super) const WINDOW_RECORDS_MAX: usize = 1_000;
-/// As `WINDOW_RECORDS_MAX`, in bytes of keys and values.
+/// Like `WINDOW_RECORDS_MAX`, in bytes of keys and values.
 const WINDOW_BYTES_MAX: usize = 1024 * 1024;
-/// Of all watchers together. Above it, each slice is sent at once.
+/// The limit on buffered records across all watchers. Above it, each slice is sent immediately.
 const RECORDS_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
-    /// In order, never empty, and with the sum of their `size_bytes`.
+    /// Each watcher's records, in order and never empty, and the sum of their `size_bytes`.
     by_watcher: BTreeMap<Slot, (Vec<RecordRef>, usize)>,
     records: usize,
 }

@@ -1,12 +1,12 @@
-//! The hub: what is published goes to the watchers it concerns, and every watcher is where its cursor says.
+//! The hub, which delivers published changes to matching watchers and indexes watchers by their position.
 //!
-//! The hub knows how far the store is (`revision`); every synced watcher has been sent everything up to there, so a
-//! new revision costs nothing for the watchers that it does not concern. Changes are collected as they are published
-//! and fanned out together, before anything else is written to a stream and at the latest in `pump`: that keeps
-//! each stream in order and makes one response of many small revisions.
+//! The hub tracks the store's revision (`revision`) on behalf of all synced watchers, so a new revision costs
+//! nothing for those that do not match it. Published changes are collected in a *window* and fanned out
+//! together, before anything else is written to a stream and at the latest in `pump`. That keeps each stream
+//! in order, and combines many small revisions into one response.
 //!
-//! Invariant: every watcher is in exactly one place by its `Position`: in `synced`; in `lagging` and `catching_up`;
-//! or in its stream's `blocked`.
+//! Invariant: every watcher is in exactly one place, according to its `Position`: in `synced`; in `lagging`
+//! and `catching_up`; or in its stream's `blocked`.
 
 use super::fan_out::{FanOut, Part, by_watcher};
 use super::gathered::{Gathered, is_window_full, size_bytes};
@@ -20,8 +20,8 @@ use crate::time::Time;
 use crate::watch::{EventRange, WatchEffects, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Making this many watchers lag takes as long as a slice of a large revision, so the more there are, the larger a revision
-/// must be for slicing to shorten the pause.
+/// Rewinding this many watchers takes as long as one slice of a large revision. The more watchers there are,
+/// the larger a revision must be for slicing to shorten the pause.
 const REWINDS_PER_SLICE: usize = 1024;
 
 /// All watchers of this member. Member-local: neither replicated nor persisted.
@@ -30,7 +30,7 @@ pub struct Hub {
     pub(super) fragment_bytes: usize,
     pub(super) progress_interval_ms: u64,
     pub(super) random: u64,
-    /// Everything up to here was published. 0 until the first call that says where the store stands.
+    /// The last published revision, or 0 until the first call that passes in the store.
     pub(super) revision: i64,
     pub(super) streams: BTreeMap<StreamId, Stream>,
     pub(super) watchers: Vec<Option<Watcher>>,
@@ -41,19 +41,20 @@ pub struct Hub {
     pub(super) catching_up: BTreeSet<(i64, Slot)>,
     pub(super) gathered: Gathered,
     pub(super) progress_due: BTreeSet<(Time, Slot)>,
-    /// Published and not yet fanned out.
+    /// Changes that are published but not yet fanned out.
     window: Vec<RecordRef>,
     window_bytes: usize,
     pub(super) large: Option<LargeRevision>,
-    /// Fanned out and not yet taken.
+    /// Responses that `pump` has not returned yet.
     pub(super) ready: WatchEffects,
-    /// Since when there has been no leader, and when streams that require one have waited long enough.
+    /// When the leader was lost, and when the streams that require a leader must end.
     pub(super) leaderless: Option<(Time, Time)>,
 }
 
 impl Hub {
-    /// No streams yet. `fragment_bytes` is the largest response where the client takes fragments
-    /// (`--max-request-bytes` and 512 KiB); the seed feeds progress jitter and the shape of the interval tree.
+    /// Creates a hub without streams. `fragment_bytes` is the maximum response size for clients that accept
+    /// fragments (`--max-request-bytes` plus 512 KiB). `seed` drives the progress jitter and the shape of the
+    /// interval tree.
     pub fn new(fragment_bytes: usize, progress_interval_ms: u64, seed: u64) -> Hub {
         let mut random = seed;
         let synced = RangeMap::new(next_random(&mut random));
@@ -83,12 +84,13 @@ impl Hub {
         self.streams.values().any(|stream| !stream.watchers.is_empty())
     }
 
-    /// One applied revision's changes, in the order of its operations. Every revision that changes something is
-    /// published, in order; `store` is at that revision, or ahead where one command made several.
+    /// Publishes the changes of one applied revision, in operation order. Every revision that changes
+    /// something must be published, in order. `store` is at that revision, or ahead of it if one command
+    /// created several.
     pub fn publish(&mut self, changes: &[RecordRef], store: &Store) {
         let Some(first) = changes.first() else { return };
         let revision = first.mod_revision();
-        // I1: no revision is left out.
+        // I1: no revision is skipped.
         let is_next = self.revision == 0 || revision == self.revision + 1;
         assert!(is_next, "revision {revision} published after {}", self.revision);
         self.revision = revision;
@@ -111,8 +113,9 @@ impl Hub {
         }
     }
 
-    /// Takes what is to be sent, after a bounded piece of what lags was caught up and progress that is due was
-    /// added. True where more can be caught up at once: call again without waiting.
+    /// Does a bounded amount of catch-up work, adds the progress notifications that are due, and moves all
+    /// pending responses to `out`. Returns true if more catch-up work is ready, in which case call it again
+    /// without waiting.
     pub fn pump(&mut self, now: Time, store: &Store, out: &mut WatchEffects) -> bool {
         self.flush(store);
         let has_more = self.catch_up(store);
@@ -129,8 +132,8 @@ impl Hub {
         has_more
     }
 
-    /// The store was replaced by a newer snapshot. Every cursor stays where it is; the history between is read
-    /// like any other, and a cursor below the new store's compacted revision is told so.
+    /// Handles the replacement of the store by a newer snapshot. Watchers keep their cursors and catch up
+    /// from the history. Those below the new store's compacted revision are canceled as compacted.
     pub fn restored(&mut self, store: &Store) {
         // I19
         assert!(
@@ -147,7 +150,7 @@ impl Hub {
         self.rewind_synced(next);
     }
 
-    /// Has the synced watchers read the history from `next` on, which they have not been sent.
+    /// Makes the synced watchers read the history from `next`, their first unsent revision.
     fn rewind_synced(&mut self, next: i64) {
         let slots: Vec<Slot> =
             self.streams.values().flat_map(|stream| stream.watchers.values().copied()).collect();
@@ -160,7 +163,7 @@ impl Hub {
         }
     }
 
-    /// When `pump` has something to say even if nothing happens.
+    /// The next time at which `pump` has work to do even without new input.
     pub fn next_at(&self) -> Option<Time> {
         let progress = self.progress_due.first().map(|(at, _)| *at);
         let is_waiting = || self.streams.values().any(|stream| stream.require_leader);
@@ -168,10 +171,10 @@ impl Hub {
         progress.into_iter().chain(no_leader).min()
     }
 
-    /// Everything published is now in `ready`, and the hub stands where the store stands.
+    /// Fans out all published changes into `ready`, and syncs the hub's revision with the store's.
     pub(super) fn flush(&mut self, store: &Store) {
         self.fan_out_window(store);
-        // I1: none was made that was not published.
+        // I1: every revision of the store was published.
         let is_known = self.revision == 0 || self.revision == store.revision();
         assert!(is_known, "the store is at {}, published is {}", store.revision(), self.revision);
         self.revision = store.revision();
@@ -189,7 +192,8 @@ impl Hub {
         }
     }
 
-    /// The watchers of one position that want changes of a window, each with the positions of those.
+    /// Returns the watchers in `position` that match changes of the window, each with the indices of those
+    /// changes.
     pub(super) fn matches(&self, window: &[RecordRef], position: Position) -> Vec<(Slot, Vec<u32>)> {
         let map = if position == Position::Synced { &self.synced } else { &self.lagging };
         let mut pairs = Vec::new();
@@ -204,7 +208,8 @@ impl Hub {
         by_watcher(pairs)
     }
 
-    /// Sends watchers their changes of a window. Returns those whose streams had no room, with the first revision that each was not sent.
+    /// Sends watchers their changes of a window. Returns the watchers whose streams were full, each with its
+    /// first unsent revision.
     pub(super) fn fan_out(
         &mut self,
         mut shared: FanOut<'_>,
@@ -220,10 +225,11 @@ impl Hub {
         stopped
     }
 
-    /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not sent.
+    /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not
+    /// sent.
     ///
-    /// The watcher has no other events up to the revision `through`. As in etcd, a watcher that reads history gets the store's revision in
-    /// every header. For the others, a header never runs ahead of the events.
+    /// The watcher has no other events up to the revision `through`. As in etcd, a watcher that reads history
+    /// gets the store's revision in every header. For the others, a header never runs ahead of the events.
     pub(super) fn send_parts(
         &mut self,
         slot: Slot,
@@ -234,7 +240,7 @@ impl Hub {
         let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         for part in parts {
-            // I7: a revision that has begun goes on, whether there is room or not.
+            // I7: a revision that was started is sent in full, even if the stream is full.
             if !part.continues && !stream.has_room(self.fragment_bytes) {
                 probe!("stream_ran_full");
                 return Some(part.revision);
@@ -256,7 +262,7 @@ impl Hub {
         None
     }
 
-    /// Puts a watcher where it belongs with its cursor at `cursor`, from wherever it is.
+    /// Sets a watcher's cursor, and moves the watcher to the corresponding position and index.
     pub(super) fn place(&mut self, slot: Slot, cursor: i64) {
         self.displace(slot);
         let watcher = self.watchers[slot.0 as usize].as_mut().expect("the caller has it");
@@ -290,7 +296,7 @@ impl Hub {
         }
     }
 
-    /// Takes a watcher out of the place its position names.
+    /// Removes a watcher from the index of its current position.
     fn displace(&mut self, slot: Slot) {
         let watcher = self.watchers[slot.0 as usize].as_ref().expect("the caller has it");
         match watcher.position {

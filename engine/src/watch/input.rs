@@ -1,54 +1,55 @@
-//! What can happen to a watch stream.
+//! The inputs of a watch stream.
 
 use crate::ids::WatchId;
 use crate::key_range::KeyRange;
 
-/// What a watch stream can ask. A stream exists from `Open` to `Close`.
+/// An input for a watch stream. A stream exists from `Open` to `Close`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WatchInput {
-    /// A new stream.
+    /// Opens the stream.
     Open {
         /// End the stream when there has been no leader for three election timeouts.
         require_leader: bool,
     },
-    /// A new watcher on it.
+    /// Creates a watcher on the stream.
     Create(WatchCreate),
-    /// End a watcher; an unknown id is ignored, as in etcd.
+    /// Cancels a watcher. An unknown ID is ignored, as in etcd.
     Cancel(WatchId),
-    /// Say how far all watchers of the stream have come. Answered only when all are synced, as in etcd.
+    /// Requests a progress notification for the whole stream. As in etcd, it is sent only if all watchers are
+    /// synced.
     Progress,
-    /// The client took in this many bytes of responses: there is room for more.
+    /// The client has consumed this many bytes of responses, which makes room for more.
     Drained {
         /// As counted by `WatchResponse::size_bytes`.
         bytes: usize,
     },
-    /// The stream is gone.
+    /// Closes the stream.
     Close,
 }
 
-/// etcd's `WatchCreateRequest`, its range parsed.
+/// etcd's `WatchCreateRequest`, with a parsed range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WatchCreate {
-    /// Chosen by the client; `None` lets the stream pick the next free one.
+    /// The ID chosen by the client, or `None` to assign the next free one.
     pub id: Option<WatchId>,
-    /// The keys.
+    /// The keys to watch.
     pub range: KeyRange,
-    /// First revision wanted; 0 for the next change. Negative is refused.
+    /// The first revision to send, or 0 for the next change. A negative revision is rejected.
     pub start_revision: i64,
-    /// Send progress notifications when nothing happens.
+    /// Send periodic progress notifications while there are no events.
     pub progress_notify: bool,
-    /// Leave puts out.
+    /// Filter out puts.
     pub no_put: bool,
-    /// Leave deletes out.
+    /// Filter out deletes.
     pub no_delete: bool,
-    /// Send the key as it was before.
+    /// Include the previous version of the key in each event.
     pub prev_kv: bool,
-    /// The client can take one revision's events in several responses.
+    /// Allow one revision's events to be split across several responses.
     pub fragment: bool,
 }
 
 impl WatchCreate {
-    /// Every change of these keys from now on, and nothing else.
+    /// A watch of all future changes to `range`, with default options.
     pub fn of(range: KeyRange) -> WatchCreate {
         WatchCreate {
             id: None,

@@ -1,8 +1,8 @@
-//! Prepares the events of a large revision in slices, so that a delete of millions of watched keys does not pause the
-//! member.
+//! Prepares the events of a large revision in slices, so that a delete of millions of watched keys does not
+//! pause the member.
 //!
-//! Its watchers lag behind it meanwhile, like any that read history. Those with the same range and options share one
-//! batch, and nothing is sent before all batches are complete.
+//! Meanwhile, its watchers lag like any that read the history. Those with the same range and options share
+//! one batch, and nothing is sent until all batches are complete.
 
 use super::fan_out::{self, Part};
 use super::range_map::{RangeMap, Slot};
@@ -12,12 +12,13 @@ use crate::mvcc::Store;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The changes and events of one slice: about a millisecond of work. A revision with more changes is large.
+/// The number of changes and events per slice, which is about a millisecond of work. A revision with more
+/// changes is large.
 pub(super) fn slice_changes() -> usize {
     tunable!(WatchSliceChanges, 4096)
 }
 
-/// What decides the events that a watcher gets.
+/// The range and options that determine a watcher's events.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Interest {
     range: (Bytes, Bytes),
@@ -33,13 +34,13 @@ impl Interest {
     }
 }
 
-/// The events of one interest so far.
+/// The events prepared so far for one `Interest`.
 #[derive(Debug)]
 struct Group {
     interest: Interest,
     events: Vec<Event>,
     fragments: Vec<Part>,
-    /// Its position among the output's batches, once a watcher has been sent it.
+    /// The index in the output's batches, once the events have been sent to a watcher.
     batch: Option<usize>,
 }
 
@@ -79,12 +80,12 @@ impl Group {
 pub(super) struct LargeRevision {
     pub(super) revision: i64,
     next_sub: u32,
-    /// When the work began.
+    /// The store's compacted revision when the work began.
     compacted_revision: i64,
-    /// Its watchers were up to date when it was published.
+    /// Whether its watchers were synced when it was published.
     pub(super) is_new: bool,
     groups: Vec<Group>,
-    /// The slots of these two are positions in `groups`.
+    /// The slots in `by_interest` and `by_key` are indices into `groups`.
     by_interest: BTreeMap<Interest, Slot>,
     by_key: RangeMap,
 }
@@ -124,8 +125,9 @@ impl LargeRevision {
             .is_some_and(|group| !self.groups[group.0 as usize].events.is_empty())
     }
 
-    /// A watcher's batch, which is appended to `batches` when it is first needed, and its parts. There are no parts if
-    /// it has no events. `None` for a watcher that came later, with another interest.
+    /// Returns the index and the parts of a watcher's batch, which is appended to `batches` on first use.
+    /// There are no parts if the watcher has no events. Returns `None` for a watcher that was added later
+    /// with a different `Interest`.
     pub(super) fn parts_for(
         &mut self,
         watcher: &Watcher,

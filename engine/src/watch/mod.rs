@@ -1,18 +1,22 @@
-//! Watches: cursors into the store's history.
+//! Watches, implemented as cursors into the store's history.
 //!
-//! A watcher is a range, filters and a cursor: the next revision it has not been sent. Everything follows from that.
-//! A watcher that is up to date gets each new revision as it is published. One that is not (it asked for the past,
-//! its stream had no room, a snapshot jumped ahead) keeps its cursor and reads the store's history from there, in
-//! slices, until it is up to date. There is no other mechanism.
+//! A watcher has a range, filters and a cursor, which is the first revision that it has not been sent. A
+//! synced watcher receives each new revision as it is published. A watcher lags if it started at a past
+//! revision, its stream was full, or a snapshot was installed. It then reads the store's history from its
+//! cursor, in slices, until it is synced.
 //!
-//! What etcd promises on its API page, and where it comes from here:
+//! This provides the guarantees of etcd's API documentation as follows:
 //!
-//! * **Ordered**: a cursor only goes forward, and a stream's responses leave in the order they were made.
-//! * **Unique**: nothing below the cursor is sent, and sending moves it.
-//! * **Reliable**: it passes an event only to send it, or to gather it for the next response; if compaction overtakes it, the watcher ends and says so.
-//! * **Atomic**: windows, slices and responses hold whole revisions; only a watcher that takes fragments sees parts.
-//! * **Resumable**: a new watcher with a past start is a cursor like any other.
-//! * **Bookmarkable**: progress goes through the same queue as events and speaks only of what was sent.
+//! - **Ordered**: a cursor only moves forward, and a stream's responses are sent in the order of their
+//!   creation.
+//! - **Unique**: nothing below the cursor is sent, and sending advances the cursor.
+//! - **Reliable**: a cursor passes an event only when it is sent or buffered for the next response. If a
+//!   compaction overtakes the cursor, the watcher is canceled and the client is notified.
+//! - **Atomic**: windows, slices and responses hold whole revisions. Only a watcher that accepts fragments
+//!   receives partial ones.
+//! - **Resumable**: a new watcher with a past start revision is an ordinary lagging watcher.
+//! - **Bookmarkable**: progress notifications share the queue with events, and cover only revisions that were
+//!   already sent.
 
 mod catch_up;
 mod counts;

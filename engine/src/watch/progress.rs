@@ -1,8 +1,8 @@
-//! What a stream is told when nothing happens: how far it is, and that there is no leader.
+//! Progress notifications, and ending streams when there is no leader.
 //!
-//! Progress at revision R is a promise (*bookmarkable*): everything up to R was sent before it, nothing up to R
-//! follows. So it is written into the same queue as events, for watchers that are synced only, and never below the
-//! revision a watcher asked to start from.
+//! A notification at revision R guarantees that all events up to R were sent before it (*bookmarkable*). It
+//! therefore shares the queue with events, is sent only for synced watchers, and is never below a watcher's
+//! start revision.
 
 use super::WatchResponse;
 use super::hub::Hub;
@@ -11,13 +11,13 @@ use super::watcher::{Position, ProgressClock};
 use crate::ids::{StreamId, WatchId};
 use crate::time::Time;
 
-/// Speaks for all watchers of a stream.
+/// The watch ID that addresses all watchers of a stream.
 const ALL_WATCHERS: WatchId = WatchId(-1);
 
 impl Hub {
-    /// A client asks how far its stream is. No answer unless all watchers are synced and past their start (etcd
-    /// drops the request likewise; the client asks again), nor to a client that does not read what it was sent, nor
-    /// while a watcher that compaction overtook has not been cancelled.
+    /// Handles a progress request. As in etcd, it is dropped unless all watchers are synced and past their
+    /// start revision, and the client retries. It is also dropped if the stream is full, or if the client has
+    /// not yet canceled a compacted watcher.
     pub(super) fn answer_progress(&mut self, id: StreamId) {
         let stream = &self.streams[&id];
         let slots: Vec<Slot> = stream.watchers.values().copied().collect();
@@ -28,7 +28,7 @@ impl Hub {
         }
     }
 
-    /// Periodic progress for the watchers that asked for it and were sent no event for an interval.
+    /// Sends periodic progress to the watchers that requested it and had no event during the last interval.
     pub(super) fn report_progress(&mut self, now: Time) {
         while let Some(&(at, slot)) = self.progress_due.first().filter(|(at, _)| *at <= now) {
             self.progress_due.remove(&(at, slot));
@@ -44,8 +44,8 @@ impl Hub {
         }
     }
 
-    /// The next interval, longer by up to a tenth by chance: the watchers of a client that reconnected need not
-    /// report in one burst for ever.
+    /// Schedules the next check with up to 10% jitter, so that the watchers of a reconnected client do not
+    /// keep reporting in one burst.
     pub(super) fn schedule_progress(&mut self, now: Time, slot: Slot) {
         let jitter_ms = next_random(&mut self.random) % (self.progress_interval_ms / 10 + 1);
         let due_at = now.plus_ms(self.progress_interval_ms).plus_ms(jitter_ms);
@@ -53,8 +53,8 @@ impl Hub {
         self.progress_due.insert((due_at, slot));
     }
 
-    /// Whether this member has heard of a leader. Streams that require one end after three election timeouts
-    /// without. Call it whenever that changes, and at `next_at`.
+    /// Records whether this member has a leader. Streams that require one end after three election timeouts
+    /// without it. Call this whenever `has_leader` changes, and at `next_at`.
     pub fn leader_seen(&mut self, now: Time, has_leader: bool, election_timeout_ms: u64) {
         if has_leader {
             self.leaderless = None;
@@ -70,7 +70,8 @@ impl Hub {
         waiting.into_iter().for_each(|id| self.end_leaderless(id));
     }
 
-    /// Whether a watcher has everything up to the hub's revision, and that is not below its start.
+    /// Whether a watcher has been sent everything up to the hub's revision, and its start revision has been
+    /// reached.
     fn is_synced(&mut self, slot: Slot) -> bool {
         let revision = self.revision;
         let watcher = self.watcher_mut(slot);

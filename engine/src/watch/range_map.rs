@@ -1,22 +1,24 @@
-//! Which watchers a key concerns.
+//! Finds the watchers whose range contains a key.
 //!
-//! Watchers of one key are found by that key. Watchers of a span are kept in an interval tree: a search tree ordered
-//! by the spans' starts in which every node knows the furthest end below it, so that a search turns away from every
-//! subtree that ends before the key. Watchers of the same span share a node. The tree is a treap: each node draws a
-//! priority from the seed and heap order of priorities keeps the depth logarithmic, whatever order spans come in and
-//! whoever chooses them; unlike rotations' case lists, split and merge are ten lines each.
+//! Single-key watchers are in a map. Span watchers are in an interval tree: a search tree ordered by start
+//! key, in which each node stores the maximum end in its subtree, so that a search skips subtrees that end
+//! before the key. Watchers of the same span share a node.
 //!
-//! Finding costs O(log spans + matches log spans), adding and removing O(log spans).
+//! The tree is a treap. Each node gets a seeded random priority, and heap order on the priorities keeps the
+//! depth logarithmic for any insertion order, even an adversarial one. Its split and merge are also much
+//! simpler than rebalancing by rotations.
+//!
+//! A lookup costs O(log spans + matches log spans), and an insertion or removal O(log spans).
 
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names a watcher inside the hub.
+/// A watcher's index in the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot(pub(super) u32);
 
-/// Where a span ends. `Never` is beyond every key, as the order of the variants says.
+/// The end of a span. The variant order makes `Never` sort after every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     Before(Bytes),
@@ -40,13 +42,13 @@ struct Node {
     end: End,
     slots: BTreeSet<Slot>,
     priority: u64,
-    /// The furthest end of this node and all below it.
+    /// The maximum end in this subtree.
     end_max: End,
     left: Link,
     right: Link,
 }
 
-/// Ranges and the watchers of each.
+/// A map from key ranges to their watchers.
 #[derive(Debug)]
 pub(super) struct RangeMap {
     keys: BTreeMap<Bytes, BTreeSet<Slot>>,
@@ -59,7 +61,7 @@ impl RangeMap {
         RangeMap { keys: BTreeMap::new(), spans: None, priorities: seed }
     }
 
-    /// Adds a watcher of a range that is not empty.
+    /// Adds a watcher. The range must not be empty.
     pub(super) fn insert(&mut self, range: &KeyRange, slot: Slot) {
         assert!(!range.is_empty(), "a watcher of the empty range {range:?}");
         let is_new = match span(range) {
@@ -76,7 +78,7 @@ impl RangeMap {
         assert!(is_new, "watcher {slot:?} added twice to {range:?}");
     }
 
-    /// Takes a watcher out again.
+    /// Removes a watcher.
     pub(super) fn remove(&mut self, range: &KeyRange, slot: Slot) {
         let was_there = match span(range) {
             Err(key) => {
@@ -99,7 +101,7 @@ impl RangeMap {
         assert!(was_there, "watcher {slot:?} of {range:?} is not there to be removed");
     }
 
-    /// Calls `found` with each watcher whose range has the key in it.
+    /// Calls `found` with each watcher whose range contains `key`.
     pub(super) fn for_each(&self, key: &[u8], found: &mut impl FnMut(Slot)) {
         self.keys.get(key).into_iter().flatten().copied().for_each(&mut *found);
         visit(self.spans.as_deref(), key, found);
@@ -110,7 +112,7 @@ impl RangeMap {
     }
 }
 
-/// A span's start and end, or the one key.
+/// Returns a span's start and end, or `Err` with the key of a single-key range.
 fn span(range: &KeyRange) -> Result<(&Bytes, End), &Bytes> {
     match range {
         KeyRange::One(key) => Err(key),
@@ -142,7 +144,8 @@ fn visit(node: Option<&Node>, key: &[u8], found: &mut impl FnMut(Slot)) {
     }
 }
 
-/// Splits a tree around one span: what is ordered before it, the node itself (childless), what is ordered after.
+/// Splits a tree into the nodes before a span, the span's own node (without children), and the nodes after
+/// it.
 fn cut_out(tree: Link, start: &Bytes, end: &End) -> (Link, Option<Box<Node>>, Link) {
     let Some(mut node) = tree else { return (None, None, None) };
     match (start, end).cmp(&(&node.start, &node.end)) {
@@ -166,7 +169,7 @@ fn cut_out(tree: Link, start: &Bytes, end: &End) -> (Link, Option<Box<Node>>, Li
     }
 }
 
-/// Joins two trees, all of `below` ordered before all of `above`.
+/// Joins two trees. All nodes of `below` must sort before those of `above`.
 fn merge(below: Link, above: Link) -> Link {
     match (below, above) {
         (tree, None) | (None, tree) => tree,
@@ -182,7 +185,7 @@ fn merge(below: Link, above: Link) -> Link {
     }
 }
 
-/// SplitMix64 (Steele, Lea and Flood 2014): the next of a sequence that its seed decides.
+/// SplitMix64 (Steele, Lea and Flood 2014), a deterministic pseudo-random number generator.
 pub(super) fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,144 +1,148 @@
-//! What leaves on watch streams: responses, and what each counts against the room of its stream.
+//! Watch responses, and their sizes for flow control.
 //!
-//! Every response is a `WatchResponse`, from here to the client. Only its events change their form: the engine finds
-//! them once and refers to them, the shell encodes them once, and a client decodes them.
+//! `WatchResponse` is used all the way from the engine to the client, and only the representation of its
+//! events varies. The engine builds the events once and refers to them by index, the server encodes them
+//! once, and a client decodes them.
 
 use crate::ids::{StreamId, WatchId};
 use crate::mvcc::RecordRef;
 
-/// What watch streams are to be told.
+/// The responses to send on watch streams.
 ///
-/// An event is in `batches` once, however many watchers see it, so that the shell encodes it once.
+/// An event is in `batches` once, however many watchers receive it, so that the server encodes it once.
 #[derive(Debug, Default, PartialEq)]
 pub struct WatchEffects {
-    /// Shared by the responses that name them by position.
+    /// Event batches, which the responses refer to by index.
     pub batches: Vec<EventBatch>,
-    /// In order within each stream.
+    /// The responses, in order within each stream.
     pub responses: Vec<(StreamId, WatchResponse<EventRange>)>,
 }
 
-/// Events of one or more whole revisions, in order, found once and shared by every watcher that sees exactly these.
+/// The events of one or more whole revisions, shared by all watchers that match exactly these events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventBatch {
     /// In revision order, then in the order of the operations.
     pub events: Vec<Event>,
 }
 
-/// One change of one key. A tombstone is a delete, anything else a put.
+/// One change of one key. It is a delete if the record is a tombstone, and a put otherwise.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// The key as the change left it.
+    /// The version that the change created.
     pub record: RecordRef,
-    /// The key before, where a watcher of this batch asked and it is still known.
+    /// The previous version, if the batch's watchers requested it and it is not compacted.
     pub prev: Option<RecordRef>,
 }
 
-/// What a response costs besides its events, in the accounting of `WatchResponse::size_bytes`.
+/// The overhead per response, excluding its events, as counted by `WatchResponse::size_bytes`.
 pub(super) const RESPONSE_BYTES: usize = 64;
-/// What an event costs besides its keys and values, likewise.
+/// The overhead per event, excluding its keys and values.
 const EVENT_BYTES: usize = 48;
 
 impl Event {
-    /// About its size on the wire, in bytes.
+    /// The approximate size on the wire, in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         let size_bytes = |record: &RecordRef| record.key().len() + record.value_bytes();
         EVENT_BYTES + size_bytes(&self.record) + self.prev.as_ref().map_or(0, size_bytes)
     }
 }
 
-/// One response on a watch stream (etcd's `WatchResponse`). `E` is how it holds its events: by reference to a batch as
-/// it leaves the engine (`EventRange`), and whatever becomes of that on its way to the client.
+/// One response on a watch stream (etcd's `WatchResponse`). `E` represents the events. The engine uses
+/// `EventRange`, a reference into a batch, and later stages convert it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchResponse<E> {
-    /// The watcher exists; events, if any, follow.
+    /// The watcher was created. Its events, if any, follow.
     Created {
-        /// Its id.
+        /// The watcher's ID.
         id: WatchId,
         /// The store's revision at its creation.
         revision: i64,
     },
-    /// The create request was refused: etcd answers `created` and `canceled` at once, with id −1.
+    /// The create request was rejected. etcd sets both `created` and `canceled` in this response, with ID -1.
     Rejected {
         /// The store's revision.
         revision: i64,
-        /// Why.
+        /// The reason for the rejection.
         reason: WatchRefusal,
     },
     /// Events for a watcher.
     Events {
-        /// Its id.
+        /// The watcher's ID.
         id: WatchId,
-        /// Not below any of the events. It is the store's revision if the watcher reads history.
+        /// The header revision, which is at least that of every event. It is the store's revision if the
+        /// watcher is catching up.
         revision: i64,
-        /// At least one.
+        /// The events. Never empty.
         events: E,
         /// More events of the same revision follow in another response.
         fragment: bool,
     },
-    /// Nothing happened up to here. Id −1 speaks for all watchers of the stream.
+    /// A progress notification. ID -1 applies to all watchers of the stream.
     Progress {
-        /// The watcher, or −1.
+        /// The watcher's ID, or -1.
         id: WatchId,
-        /// Everything up to here has been sent.
+        /// All events up to this revision have been sent.
         revision: i64,
     },
-    /// The watcher is gone because the client asked.
+    /// The watcher was canceled at the client's request.
     Canceled {
-        /// Its id.
+        /// The watcher's ID.
         id: WatchId,
         /// The store's revision.
         revision: i64,
     },
-    /// The watcher is gone because history it needs was compacted. etcd's header has revision 0 here.
+    /// The watcher was canceled because history that it needs was compacted. etcd's header has revision 0
+    /// here.
     Compacted {
-        /// Its id.
+        /// The watcher's ID.
         id: WatchId,
         /// The oldest revision a watch may start from now.
         compact_revision: i64,
     },
-    /// The whole stream ends with *no leader*.
+    /// The stream ends with a *no leader* error.
     NoLeader,
 }
 
-/// Events of a response, by reference: some of a batch in `WatchEffects::batches`.
+/// A response's events, as a range of a batch in `WatchEffects::batches`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventRange {
-    /// The batch's position.
+    /// The index of the batch.
     pub batch: usize,
-    /// First event of the batch to send.
+    /// The index of the first event to send.
     pub first: usize,
-    /// One past the last.
+    /// The index after the last event to send.
     pub end: usize,
 }
 
-/// Why a watch is refused. The texts are etcd's.
+/// The reason why a watch was rejected. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchRefusal {
-    /// No key can be in its range.
+    /// The key range is empty.
     #[error("mvcc: watcher range is empty")]
     EmptyRange,
-    /// Another watcher of the stream has the id that it asks for.
+    /// Another watcher of the stream has the requested ID.
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
-    /// It asks for a negative start revision. One that was compacted is `WatchResponse::Compacted`.
+    /// The start revision is negative. A compacted start revision yields `WatchResponse::Compacted` instead.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
-    /// Its caller sends a token that is not good. These four are etcd's errors as its clients print them.
+    /// The caller's token is invalid. This message and the next three are etcd's errors as its clients print
+    /// them.
     #[error("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token")]
     InvalidAuthToken,
-    /// Its caller's proof is older than the last change of users, roles and permissions.
+    /// The caller authenticated before the last change to users, roles or permissions.
     #[error("rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old")]
     AuthOldRevision,
-    /// Auth is on, and its caller is nobody.
+    /// Auth is enabled, and the caller is anonymous.
     #[error("rpc error: code = InvalidArgument desc = etcdserver: user name is empty")]
     UserEmpty,
-    /// Its caller may not read these keys.
+    /// The caller lacks read permission for these keys.
     #[error("rpc error: code = PermissionDenied desc = etcdserver: permission denied")]
     PermissionDenied,
 }
 
 impl WatchRefusal {
-    /// Each once.
+    /// All variants.
     pub const ALL: &[WatchRefusal] = &[
         WatchRefusal::EmptyRange,
         WatchRefusal::DuplicateId,
@@ -150,12 +154,13 @@ impl WatchRefusal {
     ];
 }
 
-/// Who takes responses may hold back less than this, in bytes, before it says `WatchInput::Drained`. A stream that ran
-/// full goes on once no more than one full response is outstanding, which is more than is ever held back.
+/// The consumer of responses may batch up fewer than this many bytes before it must send
+/// `WatchInput::Drained`. This cannot stall a blocked stream, which resumes once at most one full response, a
+/// larger amount, is outstanding.
 pub const DRAINED_BYTES_DUE: usize = 64 * 1024;
 
 impl<E> WatchResponse<E> {
-    /// The same response, its events held in another way.
+    /// Converts the response's events to another representation.
     pub fn map_events<T>(self, events_of: impl FnOnce(E) -> T) -> WatchResponse<T> {
         match self {
             WatchResponse::Created { id, revision } => WatchResponse::Created { id, revision },
@@ -174,9 +179,9 @@ impl<E> WatchResponse<E> {
 }
 
 impl WatchResponse<EventRange> {
-    /// What this response counts against its stream's room, in bytes: about its size on the wire. `batches` are those
-    /// of the `WatchEffects` it came in. Whoever sends it returns exactly this by `WatchInput::Drained`, once the
-    /// transport has taken it.
+    /// The bytes that this response counts against its stream's flow-control limit, which approximate its
+    /// size on the wire. `batches` must be from the same `WatchEffects`. The sender reports exactly this
+    /// amount in `WatchInput::Drained` once the transport has accepted the response.
     pub fn size_bytes(&self, batches: &[EventBatch]) -> usize {
         match self {
             WatchResponse::Events { events, .. } => {
@@ -188,7 +193,7 @@ impl WatchResponse<EventRange> {
 }
 
 impl EventRange {
-    /// The events themselves. `batches` are those of the `WatchEffects` that the response came in.
+    /// Resolves the range to its events. `batches` must be from the same `WatchEffects` as the response.
     pub fn of(self, batches: &[EventBatch]) -> &[Event] {
         &batches[self.batch].events[self.first..self.end]
     }

@@ -1,4 +1,4 @@
-//! One stream: the ids of its watchers, and how much its client has yet to take in.
+//! The state of one stream: its watcher IDs and its flow control.
 
 use super::range_map::Slot;
 use crate::ids::WatchId;
@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Stream {
     pub(super) require_leader: bool,
     pub(super) watchers: BTreeMap<WatchId, Slot>,
-    /// Overtaken by compaction, which the client was told, and not cancelled by it since. As in etcd such a watcher
-    /// keeps its id until then, and the stream is told no progress.
+    /// Watchers that were reported as compacted and that the client has not canceled yet. As in etcd, they
+    /// keep their IDs until then, and the stream's progress requests are dropped.
     pub(super) compacted: BTreeSet<WatchId>,
-    /// The next id to try where the client leaves the choice to us.
+    /// The next ID to try when the client does not choose one.
     next_id: i64,
-    /// Sent and not yet drained.
+    /// The bytes sent and not yet drained.
     pub(super) outstanding_bytes: usize,
-    /// Watchers that have history to read but no room for it.
+    /// Lagging watchers that wait for the stream to drain.
     pub(super) blocked: BTreeSet<Slot>,
 }
 
@@ -32,8 +32,9 @@ impl Stream {
         }
     }
 
-    /// Whether another response may be sent: less than two full ones wait at the client's side. What is sent then
-    /// may exceed that by one response, or by one revision of any size, which may not be torn.
+    /// Whether another response may be sent, that is, less than two full responses are outstanding. The limit
+    /// may then be exceeded by one response, or by one revision of any size, because a revision is sent in
+    /// full.
     pub(super) fn has_room(&self, fragment_bytes: usize) -> bool {
         self.outstanding_bytes < 2 * fragment_bytes
     }
@@ -42,7 +43,7 @@ impl Stream {
         self.watchers.contains_key(&id) || self.compacted.contains(&id)
     }
 
-    /// Ids count up and are not used again when their watchers are gone, as in etcd.
+    /// Assigns the next free ID. As in etcd, IDs increase and are not reused.
     pub(super) fn pick_id(&mut self) -> WatchId {
         while self.is_taken(WatchId(self.next_id)) {
             self.next_id += 1;

@@ -1,7 +1,7 @@
-//! What a client asks of a stream and of its watchers.
+//! Handles client requests on watch streams.
 //!
-//! A request sees everything that was published before it: whatever waits in the hub's window is fanned out first,
-//! so that answers and events keep their order on the stream.
+//! The hub's window is fanned out before each request is handled, so that responses and events stay in order
+//! on the stream.
 
 use super::hub::Hub;
 use super::range_map::Slot;
@@ -14,7 +14,7 @@ use crate::time::Time;
 use crate::watch::{WatchCreate, WatchInput};
 
 impl Hub {
-    /// A new stream. One that requires a leader ends at once where there is none, as in etcd.
+    /// Opens a stream. As in etcd, a stream that requires a leader ends immediately if there is none.
     pub fn open(&mut self, id: StreamId, require_leader: bool) {
         if require_leader && self.leaderless.is_some() {
             self.ready.responses.push((id, WatchResponse::NoLeader));
@@ -24,8 +24,8 @@ impl Hub {
         assert!(before.is_none(), "watch stream {} was opened twice", id.0);
     }
 
-    /// A stream asks for something. Ignored where the stream is gone: the hub may have ended it (no leader) while
-    /// this was on its way.
+    /// Handles an input for a stream. It is ignored if the stream no longer exists, because the hub may have
+    /// ended the stream (no leader) while the input was in flight.
     pub fn handle(&mut self, now: Time, stream: StreamId, input: WatchInput, store: &Store) {
         if let WatchInput::Open { require_leader } = input {
             return self.open(stream, require_leader);
@@ -44,7 +44,7 @@ impl Hub {
         }
     }
 
-    /// A stream asked for a watcher that it may not have. Ignored where the stream is gone.
+    /// Rejects a request to create a watcher. Ignored if the stream no longer exists.
     pub fn refuse(&mut self, stream: StreamId, reason: WatchRefusal, store: &Store) {
         self.flush(store);
         if self.streams.contains_key(&stream) {
@@ -93,7 +93,7 @@ impl Hub {
         }
     }
 
-    /// An unknown id gets no answer, as in etcd.
+    /// An unknown ID gets no response, as in etcd.
     fn cancel(&mut self, stream: StreamId, id: WatchId) {
         let table = self.streams.get_mut(&stream).expect("looked up by handle");
         let was_compacted = table.compacted.remove(&id);
@@ -110,7 +110,8 @@ impl Hub {
         let outstanding = stream.outstanding_bytes;
         assert!(bytes <= outstanding, "stream {} drained {bytes} of {outstanding} bytes", id.0);
         stream.outstanding_bytes -= bytes;
-        // Not before half is free: slices of history as large as one drained response would cost more than they send.
+        // Wait until half the limit is free, because reading history for each drained response would be
+        // inefficient.
         if stream.outstanding_bytes <= self.fragment_bytes {
             for slot in std::mem::take(&mut stream.blocked) {
                 let watcher = self.watcher_mut(slot);
@@ -142,12 +143,12 @@ impl Hub {
         self.ready.responses.push((id, response));
     }
 
-    /// For a member that will never have a leader again.
+    /// Ends all streams. For a member that will never have a leader again.
     pub(crate) fn end_streams(&mut self) {
         Vec::from_iter(self.streams.keys().copied()).into_iter().for_each(|id| self.end_leaderless(id));
     }
 
-    /// Ends a stream; *no leader* is all it is sent.
+    /// Ends a stream, sending only *no leader*.
     pub(super) fn end_leaderless(&mut self, id: StreamId) {
         self.close(id);
         self.ready.responses.push((id, WatchResponse::NoLeader));

@@ -16,32 +16,34 @@ pub(super) struct Watcher {
     pub(super) no_delete: bool,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    /// As the client asked, 0 for the next change. No progress below it is reported.
+    /// The start revision that the client requested, or 0 for the next change. No progress below it is
+    /// reported.
     pub(super) start_revision: i64,
-    /// The cursor: nothing below this revision is ever sent (again). For a synced watcher a lower bound only: the
-    /// first revision it asked for. What it has been sent since, the hub's own revision says for all of them.
+    /// The cursor. No revision below it is ever sent again. For a synced watcher it is only a lower bound,
+    /// because the hub's revision tracks the progress of all synced watchers.
     pub(super) next_revision: i64,
     pub(super) position: Position,
     pub(super) progress: Option<ProgressClock>,
 }
 
-/// Where a watcher's cursor stands, and who moves it.
+/// A watcher's state, which determines how it receives events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// It has everything up to the hub's revision, and gets each new revision as it is published.
+    /// The watcher has been sent everything up to the hub's revision, and receives new revisions as they are
+    /// published.
     Synced,
-    /// It reads history, slice by slice, in `pump`.
+    /// The watcher lags, and reads the history in slices in `pump`.
     CatchingUp,
-    /// It would read history, but its stream has no room.
+    /// The watcher lags, and its stream is full.
     Blocked,
 }
 
-/// Periodic progress, for watchers that asked for it.
+/// The timer for a watcher's periodic progress notifications.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProgressClock {
-    /// When to look next.
+    /// The time of the next check.
     pub(super) due_at: Time,
-    /// An event was sent since the last look: the client knows how far it is.
+    /// Whether an event was sent since the last check, which makes a notification unnecessary.
     pub(super) sent_event: bool,
 }
 
@@ -62,7 +64,7 @@ impl Watcher {
         }
     }
 
-    /// Whether a change of a key in its range is for this watcher: not before its cursor, not filtered out.
+    /// Whether a change to a key in the watcher's range is at or after its cursor and passes its filters.
     pub(super) fn wants(&self, record: &RecordRef) -> bool {
         let is_filtered = if record.is_tombstone() { self.no_delete } else { self.no_put };
         record.mod_revision() >= self.next_revision && !is_filtered

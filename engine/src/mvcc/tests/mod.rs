@@ -1,4 +1,5 @@
-//! The store against its claims: golden scripts, tables, and a model that is nothing but a list of versions.
+//! Tests of the store: golden scripts, table tests, and comparisons with a model that is a plain list of
+//! versions.
 
 mod compaction;
 mod model;

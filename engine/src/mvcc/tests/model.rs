@@ -1,10 +1,10 @@
-//! The dumbest thing that could be right: a list of all versions ever made, searched from end to end.
+//! A naive reference model: a list of all versions ever written, searched linearly.
 
 use super::super::RecordRef;
 use crate::key_range::KeyRange;
 use crate::mvcc::{RangeRequest, RangeResponse, SortOrder, SortTarget};
 
-/// Every version ever made, in the order in which they were.
+/// Every version ever written, in revision order.
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) versions: Vec<RecordRef>,
@@ -12,13 +12,13 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// The key as `revision` left it.
+    /// The version of `key` at `revision`.
     pub(super) fn get_at(&self, key: &[u8], revision: i64) -> Option<RecordRef> {
         let mut of_key = self.versions.iter().filter(|v| v.key() == key && v.mod_revision() <= revision);
         of_key.next_back().filter(|version| version.version() > 0).cloned()
     }
 
-    /// The keys of `range` as `revision` left them, in key order.
+    /// The live keys of `range` at `revision`, in key order.
     fn keys_at(&self, range: &KeyRange, revision: i64) -> Vec<RecordRef> {
         let mut keys: Vec<&[u8]> =
             self.versions.iter().map(|v| v.key()).filter(|key| range.contains(key)).collect();
@@ -27,7 +27,7 @@ impl Model {
         keys.iter().filter_map(|key| self.get_at(key, revision)).collect()
     }
 
-    /// etcd's steps, one after the other: fetch, filter, sort, cut.
+    /// Follows etcd's steps: fetch, filter, sort and truncate.
     pub(super) fn range(&self, request: &RangeRequest, revision: i64) -> RangeResponse {
         let keys = self.keys_at(&request.range, revision);
         let count = keys.len() as u64;
@@ -60,7 +60,7 @@ impl Model {
             SortTarget::Value => kvs.sort_by_key(|kv| kv.value().to_vec()),
         }
         if request.order == SortOrder::Descend {
-            // Descending and stable: turned around twice, equals keep key order.
+            // Reverses the groups of equal records, so that ties stay in key order.
             let same = |left: &RecordRef, right: &RecordRef| match request.target {
                 SortTarget::Key => left.key() == right.key(),
                 SortTarget::Version => left.version() == right.version(),
@@ -80,7 +80,7 @@ impl Model {
         RangeResponse { kvs, keys_only, more, count }
     }
 
-    /// What must still be known: changes of the compacted revision and later, and what can be seen at it.
+    /// The retained versions: those written at or after the compacted revision, and those visible at it.
     pub(super) fn kept(&self) -> Vec<RecordRef> {
         let seen = |version: &&RecordRef| {
             version.mod_revision() >= self.compacted

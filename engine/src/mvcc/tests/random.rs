@@ -1,4 +1,5 @@
-//! Random transactions, compactions and reads: store and views against the model, at every revision there is.
+//! Compares the store and its views with the model at every revision, under random transactions, compactions
+//! and reads.
 
 use super::super::{RecordRef, Store, View};
 use super::model::Model;
@@ -43,7 +44,7 @@ fn request(random: &mut Random, revision: i64) -> RangeRequest {
 const TARGETS: [SortTarget; 5] =
     [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
 
-/// One transaction of up to three operations; reads inside it see what it has done.
+/// Runs one transaction of up to three operations, and checks that its reads see its writes.
 fn transact(store: &mut Store, model: &mut Model, random: &mut Random) {
     let start = store.revision();
     let mut write = store.write();
@@ -92,7 +93,7 @@ fn transact(store: &mut Store, model: &mut Model, random: &mut Random) {
     }
 }
 
-/// Everything that can be asked of a view that was taken when the model had `versions` and `compacted`.
+/// Checks every query of a view against the model as of when the view was taken.
 fn assert_view(view: &View, model: &Model, random: &mut Random) {
     let current = view.revision();
     assert_eq!(view.records().cloned().collect::<Vec<_>>(), model.kept());
@@ -118,7 +119,7 @@ fn assert_view(view: &View, model: &Model, random: &mut Random) {
     }
 }
 
-/// A range within a bound and a range in pieces answer the same, or not at all.
+/// Checks that `small_range` and `scan` either match `range` or return `None`.
 fn assert_smaller_ways(
     view: &View,
     request: &RangeRequest,
@@ -135,7 +136,7 @@ fn assert_smaller_ways(
         Ok(None) => return assert!(request.count_only || request.target != SortTarget::Key, "{request:?}"),
         Ok(Some(scan)) => scan,
     };
-    let answer = answer.expect("what can be scanned can be answered");
+    let answer = answer.expect("a range that can be scanned succeeds");
     let keys_max = 1 + random.below(4) as usize;
     let mut found = Vec::new();
     while !scan.is_done() {
@@ -157,7 +158,7 @@ fn assert_store(store: &Store, model: &Model) {
     let live = model.range(&RangeRequest::of(KeyRange::From(Bytes::new())), i64::MAX).kvs;
     assert_eq!(store.live_bytes(), live.iter().map(|record| record.size_bytes()).sum::<u64>());
     let records = store.current().records().cloned().collect();
-    let rebuilt = Store::from_records(store.revision(), store.compacted_revision(), records).expect("sound");
+    let rebuilt = Store::from_records(store.revision(), store.compacted_revision(), records).expect("valid");
     assert_eq!((rebuilt.hash(), rebuilt.state_bytes()), (store.hash(), store.state_bytes()));
     assert_eq!(rebuilt.live_bytes(), store.live_bytes());
 }
@@ -185,14 +186,14 @@ fn run(seed: u64) {
         assert_view(&store.view(), &model, &mut random);
         let hash = store.hash();
         store.compact_slice(random.below(4) as usize);
-        assert_eq!(store.hash(), hash, "physical work shows in the hash");
+        assert_eq!(store.hash(), hash, "the sweep changed the hash");
         assert_store(&store, &model);
         if random.below(8) == 0 {
             old.push((store.view(), Model { versions: model.versions.clone(), compacted: model.compacted }));
         }
         if random.below(10) == 0 {
             let records = store.current().records().cloned().collect();
-            store = Store::from_records(store.revision(), model.compacted, records).expect("sound");
+            store = Store::from_records(store.revision(), model.compacted, records).expect("valid");
         }
     }
     old.iter().for_each(|(view, model)| assert_view(view, model, &mut random));
@@ -202,18 +203,18 @@ fn run(seed: u64) {
     }
     while store.compact_slice(3) {}
     let physical: usize = store.current().index.iter_from(&[]).map(|versions| versions.iter().count()).sum();
-    assert_eq!(physical, model.kept().len(), "seed {seed}: a finished compaction keeps nothing forgotten");
+    assert_eq!(physical, model.kept().len(), "seed {seed}: compacted versions remain after the sweep");
     assert_store(&store, &model);
     assert_view(&store.view(), &model, &mut random);
 }
 
 #[test]
-fn store_and_views_agree_with_a_list_of_versions() {
+fn store_and_views_match_model() {
     (1..=60).for_each(run);
 }
 
 #[test]
-fn a_compaction_at_every_revision_in_slices_of_every_size_agrees_with_the_list() {
+fn compaction_matches_model_for_any_revision_and_slice_size() {
     for revision in 0..=12 {
         for slice in [1, 2, 100] {
             let mut random = Random(7);

@@ -1,4 +1,4 @@
-//! Snapshots that no store can have written are refused in words.
+//! Tests of rebuilding a store. Invalid snapshots must be rejected with a descriptive error.
 
 use super::super::{Forgotten, RecordHeader, RecordRef, Store, rebuild};
 use crate::cow_tree::random::Random;
@@ -11,7 +11,7 @@ fn put(key: &str, mod_revision: i64, sub: u32, create_revision: i64, version: i6
 }
 
 #[test]
-fn unsound_records_are_refused() {
+fn invalid_records_are_rejected() {
     let gone = |key: &str, main, sub| RecordRef::tombstone(main, sub, key.as_bytes());
     // A tombstone with a value or a lease.
     let burdened = |value: &[u8], lease| {
@@ -60,16 +60,16 @@ fn unsound_records_are_refused() {
 }
 
 #[test]
-fn a_compacted_store_knows_its_keys_without_their_first_versions() {
+fn compacted_store_rebuilds_without_first_versions() {
     let records = vec![put("b", 4, 0, 3, 2), put("a", 2, 0, 2, 1)];
-    let store = Store::from_records(4, 4, records).expect("sound");
+    let store = Store::from_records(4, 4, records).expect("valid");
     assert_eq!(store.get(b"a").map(|a| a.version()), Some(1));
     assert_eq!(store.get(b"b").map(|b| b.version()), Some(2));
     assert_eq!(store.history_from(0).count(), 1);
     assert_eq!(Store::from_records(1, -1, vec![]).map(|store| store.hash()), Ok(Store::new().hash()));
 }
 
-/// Keys that others begin with, zeros at the end, and more in common than is compared at first.
+/// Includes keys that are prefixes of others, trailing zeros, and long common prefixes.
 const KEYS: [&str; 9] = [
     "a",
     "a\0",
@@ -82,7 +82,7 @@ const KEYS: [&str; 9] = [
     "z",
 ];
 
-/// A store with some versions of each key, all of them still there.
+/// Builds an uncompacted store with several versions of each key.
 fn store_of(prefix: &str, random: &mut Random) -> Store {
     let mut store = Store::new();
     for _ in 0..100 {
@@ -99,7 +99,7 @@ fn store_of(prefix: &str, random: &mut Random) -> Store {
 }
 
 #[test]
-fn versions_in_any_order_become_the_store_that_they_are_from() {
+fn shuffled_versions_rebuild_the_same_store() {
     let mut random = Random(7);
     for prefix in ["", "/registry/pods/default/"] {
         let mut store = store_of(prefix, &mut random);
@@ -107,16 +107,16 @@ fn versions_in_any_order_become_the_store_that_they_are_from() {
         for at in 1..versions.len() {
             versions.swap(at, random.below(at as u64 + 1) as usize);
         }
-        let same = Store::from_records(store.revision(), -1, versions.clone()).expect("sound");
+        let same = Store::from_records(store.revision(), -1, versions.clone()).expect("valid");
         assert!(same.current().records().eq(store.current().records()));
         assert!(versions.iter().all(|version| same.get(version.key()) == store.get(version.key())));
-        // What is forgotten may still be in a file.
+        // A file may still contain compacted versions.
         for compacted in (1..=store.revision()).step_by(7) {
             store.compact(compacted).expect("later than the last");
             while store.compact_slice(10) {}
             let rebuilt =
                 rebuild(store.revision(), compacted, versions.iter().cloned().collect(), Forgotten::LeftOut)
-                    .expect("sound");
+                    .expect("valid");
             assert_eq!(rebuilt.store.hash(), store.hash(), "{prefix:?} compacted at {compacted}");
             assert!(rebuilt.store.current().records().eq(store.current().records()));
             let is_leased = |record: &RecordRef| record.lease() != LeaseId(0);

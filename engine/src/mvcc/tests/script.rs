@@ -1,9 +1,10 @@
 //! Runs the golden scripts of `testscripts/`.
 //!
-//! A command is one transaction: `put k=v …`, `del RANGE`, `txn "put k v" "del RANGE" "get RANGE" …`. A RANGE is a
-//! key, a key and an end, or a key and `..`. Reads: `get RANGE rev= limit= order= by= …`, `at KEY REVISION`,
-//! `history REVISION`, `records`. `view NAME` keeps a view, `NAME: get …` reads it. `compact REVISION` and
-//! `slice N` forget, logically and physically; `memory` counts versions physically there.
+//! Each write command is one transaction: `put k=v …`, `del RANGE`,
+//! `txn "put k v" "del RANGE" "get RANGE" …`. A RANGE is a key, a key and an end, or a key and `..`. The
+//! reads are `get RANGE rev= limit= order= by= …`, `at KEY REVISION`, `history REVISION` and `records`.
+//! `view NAME` saves a view, and `NAME: get …` reads it. `compact REVISION` compacts logically and `slice N`
+//! physically. `memory` counts the versions in memory.
 
 use super::super::{RecordRef, Store, View};
 use crate::ids::LeaseId;
@@ -81,7 +82,7 @@ impl goldenscript::Runner for Runner {
             other => return Err(format!("unknown command {other}").into()),
         };
         args.reject_next()?;
-        assert_eq!(self.store.hash(), self.store.hash_from_scratch(), "the hash is what it should be");
+        assert_eq!(self.store.hash(), self.store.hash_from_scratch(), "the incremental hash is wrong");
         Ok(output)
     }
 }
@@ -104,7 +105,7 @@ impl Runner {
         Ok(format!("{changes}deleted={deleted}\n"))
     }
 
-    /// Stops at the first refusal; what was done before it stays (checking beforehand is the txn module's).
+    /// Stops at the first error without rolling back, because validation is the txn module's job.
     fn transact(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         let mut write = self.store.write();
         let mut output = String::new();

@@ -1,4 +1,4 @@
-//! Which reads are small enough to be answered where other clients wait.
+//! Tests which reads are small enough to run on a thread that is shared with other clients.
 
 use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
@@ -18,14 +18,14 @@ fn is_small(keys: u32, value_bytes: usize, order: SortOrder, target: SortTarget)
 }
 
 #[test]
-fn large_values_count_where_they_are_sorted() {
+fn sort_by_value_is_charged_for_value_size() {
     assert!(is_small(10, 10_000, SortOrder::Ascend, SortTarget::Version));
     assert!(is_small(10, 10, SortOrder::Ascend, SortTarget::Value));
     assert!(!is_small(10, 10_000, SortOrder::Ascend, SortTarget::Value));
 }
 
 #[test]
-fn keys_count_more_backwards() {
+fn reverse_scan_costs_more_per_key() {
     assert!(is_small(40, 0, SortOrder::Ascend, SortTarget::Key));
     assert!(is_small(40, 0, SortOrder::Descend, SortTarget::Version));
     assert!(!is_small(40, 0, SortOrder::Descend, SortTarget::Key));

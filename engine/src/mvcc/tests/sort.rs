@@ -1,4 +1,4 @@
-//! Every order, target and limit, on four keys whose fields all disagree.
+//! Tests every order, target and limit on four keys whose fields all sort differently.
 
 use super::super::Store;
 use crate::ids::LeaseId;
@@ -8,7 +8,7 @@ use SortOrder::{Ascend, Descend, None};
 use SortTarget::{Create, Key, Mod, Value, Version};
 use bytes::Bytes;
 
-/// The store of the table below.
+/// Builds the store for the table below.
 fn store() -> Store {
     let mut store = Store::new();
     let puts =
@@ -16,7 +16,7 @@ fn store() -> Store {
     for (key, value) in puts {
         store.write().put(key.as_bytes(), value.as_bytes(), LeaseId(0));
     }
-    // Last, so that its last change is the newest, without a version more than the others: a new generation.
+    // Recreates `b` last, so that it has the highest mod revision without a higher version than the others.
     store.write().delete_range(&KeyRange::One(Bytes::from_static(b"b")));
     store.write().put(b"b", b"4", LeaseId(0));
     store

@@ -40,7 +40,7 @@ fn change(world: &mut World, random: &mut Random) {
 }
 
 #[test]
-fn a_decided_transaction_responds_like_the_original_on_the_latest_state() {
+fn decided_transaction_matches_original_on_latest_state() {
     for seed in 0..3000 {
         let (mut random, mut world) = (Random::new(seed), World::new());
         #[cfg(feature = "simulation")]
@@ -56,7 +56,7 @@ fn a_decided_transaction_responds_like_the_original_on_the_latest_state() {
             }
             (0..random.below(4)).for_each(|_| change(&mut world, &mut random));
             if let Some(decided) = evaluation.decide_at(world.store.current(), seed % 2 == 0) {
-                let replay = format!("seed {seed}; replay: cargo test -p detcd-engine a_decided_transaction");
+                let replay = format!("seed {seed}; replay: cargo test -p detcd-engine decided_transaction");
                 let mut response = world.run(&decided).unwrap();
                 restore_results(&original, &decided, &mut response);
                 assert_eq!(Ok(response), world.run(&original), "{replay}");
@@ -66,7 +66,7 @@ fn a_decided_transaction_responds_like_the_original_on_the_latest_state() {
 }
 
 #[test]
-fn what_apply_could_reject_is_costly() {
+fn compares_that_apply_could_reject_are_costly() {
     let mut world = World::new();
     let with =
         |compare: Compare, count: u64| Txn { compares: vec![compare; count as usize], ..txn(vec![], vec![]) };

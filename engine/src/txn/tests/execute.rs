@@ -1,4 +1,4 @@
-//! What is done, all of it or nothing.
+//! Tests of the atomic execution of transactions.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn operations_see_the_writes_before_them() {
 }
 
 #[test]
-fn a_key_put_and_deleted_in_one_revision_is_gone() {
+fn put_then_delete_in_one_revision_removes_key() {
     for key in ["a", "d"] {
         let mut world = World::new();
         let put_then_delete =
@@ -44,26 +44,26 @@ fn a_key_put_and_deleted_in_one_revision_is_gone() {
 }
 
 #[test]
-fn an_explicit_revision_reads_the_past_even_after_a_write() {
+fn explicit_revision_ignores_own_writes() {
     let mut world = World::new();
     let done = world.run(&txn(vec![put("a", "new"), get_at("a", 5), get_at("b", 3), get("a")], vec![]));
     assert_eq!(show(&done.unwrap()), "then 6:put(a=m@2.0) 6:[a=m@2.0] 6:[b=n@3.0] 6:[a=new@6.0]");
 }
 
 #[test]
-fn nothing_changed_is_no_revision() {
+fn txn_without_changes_creates_no_revision() {
     let mut world = World::new();
     let done = world.run(&txn(vec![delete("x.."), get("c"), nested(vec![delete("y")], vec![])], vec![]));
     assert_eq!(show(&done.unwrap()), "then 5:del 0() 5:[c=m@5.0] <then 5:del 0()>");
     assert_eq!(world.store.revision(), 5);
-    // A delete that deletes counts, and so does a put of the same value.
+    // A delete of an existing key creates a revision, and so does a put of the same value.
     world.run(&txn(vec![delete("c")], vec![])).unwrap();
     world.run(&txn(vec![put("a", "m")], vec![])).unwrap();
     assert_eq!(world.store.revision(), 7);
 }
 
 #[test]
-fn nested_transactions_compare_before_anything_is_written_and_share_the_revision() {
+fn nested_txns_compare_before_writes_and_share_revision() {
     let mut world = World::new();
     let is_new = |key: &str| holds(key, CompareResult::Equal, CompareOperand::Version(0));
     let inner = Txn {
@@ -83,13 +83,13 @@ fn nested_transactions_compare_before_anything_is_written_and_share_the_revision
     };
     let done = world.run(&outer).unwrap();
     assert_eq!(show(&done), "then 6:put() <then 6:[d=1@6.0] 6:put()> <then> 6:[d=1@6.0 e=then@6.1]");
-    // Now d is there: the outer one's other branch is empty.
+    // `d` now exists, so the outer transaction takes its empty failure branch.
     assert_eq!(show(&world.run(&outer).unwrap()), "else");
     assert_eq!(world.store.revision(), 6);
 }
 
 #[test]
-fn a_refusal_anywhere_on_the_path_changes_nothing() {
+fn error_anywhere_on_path_changes_nothing() {
     let keep = || put_with("zzz", PutValue::Keep, PutLease::Set(LeaseId(0)));
     let keep_lease = || put_with("zzz", PutValue::Set(bytes("x")), PutLease::Keep);
     let on = |lease: i64| put_with("d", PutValue::Set(bytes("x")), PutLease::Set(LeaseId(lease)));
@@ -106,14 +106,14 @@ fn a_refusal_anywhere_on_the_path_changes_nothing() {
         world.assert_refused(&txn(vec![put("c", "x"), delete("a..c"), refused.clone()], vec![]), error);
         let inner = nested(vec![put("c", "x"), nested(vec![refused.clone()], vec![])], vec![]);
         world.assert_refused(&txn(vec![delete("a"), inner], vec![]), error);
-        // Not on the path: it does not matter.
+        // An invalid operation is ignored if it is not on the path.
         let done = world.run(&txn(vec![nested(vec![get("a")], vec![refused.clone()])], vec![refused]));
         assert_eq!(show(&done.unwrap()), "then <then 5:[a=m@2.0]>");
     }
 }
 
 #[test]
-fn the_first_refusal_in_order_is_told() {
+fn first_error_in_order_is_returned() {
     let mut world = World::new();
     let lease = || put_with("d", PutValue::Set(bytes("x")), PutLease::Set(LeaseId(9)));
     world.assert_refused(&txn(vec![get_at("a", 99), lease()], vec![]), RequestError::FutureRevision);
@@ -121,7 +121,7 @@ fn the_first_refusal_in_order_is_told() {
 }
 
 #[test]
-fn a_kept_key_must_be_there_before_the_transaction() {
+fn keeping_value_or_lease_requires_existing_key() {
     let mut world = World::new();
     let keep_value = put_with("d", PutValue::Keep, PutLease::Set(LeaseId(0)));
     world.assert_refused(
@@ -142,7 +142,7 @@ fn a_kept_key_must_be_there_before_the_transaction() {
 }
 
 #[test]
-fn a_kept_key_is_gone_after_a_delete_of_all_keys() {
+fn keeping_value_after_open_ended_delete_fails() {
     let keep = |key: &str| put_with(key, PutValue::Keep, PutLease::Set(LeaseId(0)));
     let inner = |op: TxnOp| nested(vec![op], vec![]);
     for ops in [
@@ -161,7 +161,7 @@ fn a_kept_key_is_gone_after_a_delete_of_all_keys() {
 }
 
 #[test]
-fn keys_follow_their_leases() {
+fn writes_update_lease_attachments() {
     let mut world = World::new();
     let on = |key: &str, lease: i64| put_with(key, PutValue::Set(bytes("x")), PutLease::Set(LeaseId(lease)));
     world.run(&txn(vec![on("a", 5), on("c", 6), on("d", 5)], vec![])).unwrap();
@@ -172,9 +172,9 @@ fn keys_follow_their_leases() {
 }
 
 #[test]
-fn a_negative_revision_is_current_outside_and_compacted_inside() {
+fn negative_revision_is_compacted_only_inside_txn() {
     let mut world = World::new();
-    // Never compacted: −1 is the oldest readable revision, and everything from it on is not compacted.
+    // In a store that was never compacted, -1 is the oldest readable revision.
     assert!(world.run(&txn(vec![get_at("a", -1), delete("x")], vec![])).is_ok());
     world.store.compact(4).expect("a revision between");
     let table = [(-1, true), (3, true), (4, false), (5, false), (0, false)];
@@ -199,10 +199,10 @@ fn a_negative_revision_is_current_outside_and_compacted_inside() {
 }
 
 #[test]
-fn a_small_evaluation_answers_the_same_or_not_at_all() {
+fn evaluate_small_matches_evaluate_or_returns_none() {
     let view = World::new().store.view();
     let both = |txn: &Txn, keys_max| super::super::evaluate_small(&view, txn, keys_max);
-    // Nine looks for the comparison of one key, three for the range and none behind its last key.
+    // The single-key compare costs nine looks, and the range three, one per key.
     let compared = Txn {
         compares: vec![holds("a", CompareResult::Equal, CompareOperand::Value(bytes("m")))],
         ..txn(vec![get("a..")], vec![])
@@ -213,7 +213,7 @@ fn a_small_evaluation_answers_the_same_or_not_at_all() {
         let expected = (keys_max >= 12).then(|| answer.clone());
         assert_eq!(both(&compared, keys_max), expected, "{keys_max} looks");
     }
-    // A refusal needs no look.
+    // A validation error costs no looks.
     let refused = txn(vec![get_at("a..", 99)], vec![]);
     assert_eq!(both(&refused, 0), Some(Err(RequestError::FutureRevision)));
 }

@@ -1,8 +1,8 @@
-//! Which comparisons hold.
+//! Tests of compare evaluation.
 
 use super::*;
 
-/// Each result: what it says where the field is less than, equal to, greater than the operand.
+/// For each operator, its outcome when the field is less than, equal to and greater than the operand.
 const RESULTS: [(CompareResult, [bool; 3]); 5] = [
     (CompareResult::Equal, [false, true, false]),
     (CompareResult::NotEqual, [true, false, true]),
@@ -12,10 +12,11 @@ const RESULTS: [(CompareResult, [bool; 3]); 5] = [
 ];
 
 #[test]
-fn a_field_is_compared_with_its_operand() {
+fn every_operator_works_on_every_field() {
     let world = World::new();
     let value = |text: &str| CompareOperand::Value(bytes(text));
-    // b: version 2, created at 3, changed at 4, on lease 5, value o. The operand such that b is less, equal, greater.
+    // `b` has version 2, create revision 3, mod revision 4, lease 5 and value `o`. Each row has operands that
+    // `b` is less than, equal to and greater than.
     let present = [
         [CompareOperand::Version(3), CompareOperand::Version(2), CompareOperand::Version(1)],
         [CompareOperand::Create(4), CompareOperand::Create(3), CompareOperand::Create(2)],
@@ -41,7 +42,7 @@ fn a_field_is_compared_with_its_operand() {
 }
 
 #[test]
-fn no_comparison_of_a_missing_value_holds() {
+fn value_compare_on_missing_key_fails() {
     let world = World::new();
     for (result, _) in RESULTS {
         for key in ["zzz", "x..z", "x..", "z..a"] {
@@ -54,7 +55,7 @@ fn no_comparison_of_a_missing_value_holds() {
 }
 
 #[test]
-fn an_unknown_target_is_as_if_equal() {
+fn unknown_target_compares_equal() {
     let world = World::new();
     for key in ["a", "zzz"] {
         let found =
@@ -64,7 +65,7 @@ fn an_unknown_target_is_as_if_equal() {
 }
 
 #[test]
-fn a_comparison_holds_for_every_key_of_its_range() {
+fn range_compare_must_hold_for_every_key() {
     use CompareOperand::{Lease, Mod, Version};
     use CompareResult::{Equal, Greater, Less, NotEqual};
     let world = World::new();
@@ -79,7 +80,7 @@ fn a_comparison_holds_for_every_key_of_its_range() {
         ("b", NotEqual, Lease(0), true),
         ("a..", NotEqual, value("x"), true),
         ("a..", Equal, value("m"), false),
-        // Nobody there: once against zeros.
+        // A range without keys is compared once, with all fields zero.
         ("x..", Equal, Version(0), true),
         ("x..", Greater, Version(0), false),
         ("c..a", Equal, Mod(0), true),
@@ -93,7 +94,7 @@ fn a_comparison_holds_for_every_key_of_its_range() {
     }
     let yes = || holds("a", Equal, Version(1));
     let no = || holds("a", Equal, Version(9));
-    assert!(world.succeeds(vec![]), "none is as if they held");
+    assert!(world.succeeds(vec![]), "an empty list of compares succeeds");
     assert!(world.succeeds(vec![yes(), yes()]));
     assert!(!world.succeeds(vec![yes(), no()]));
     assert!(!world.succeeds(vec![no(), yes()]));

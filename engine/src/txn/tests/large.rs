@@ -1,24 +1,25 @@
-//! What a transaction that writes may look at while it is applied: ranges are left for later, compares refused.
+//! Tests of the work limits on write transactions: large ranges are deferred, and large compares are
+//! rejected.
 
 use super::*;
 use crate::request::{SortOrder, SortTarget};
 use crate::txn::later::TxnRange;
 use crate::txn::{COMPARE_LOOKS_MAX, RANGE_LOOKS_MAX};
 
-/// More than are looked at while a transaction is applied.
+/// More keys than a transaction's ranges may visit during apply.
 const KEYS: u64 = RANGE_LOOKS_MAX + 100;
 
-/// Keys k00000 and so on, each v.
+/// Builds a store with keys `k000000`, `k000001` and so on, each with the value `v`.
 fn large(keys: u64) -> World {
     let mut world = World::new();
     for first in (0..keys).step_by(100) {
         let puts = (first..keys.min(first + 100)).map(|number| put(&format!("k{number:06}"), "v"));
-        world.run(&txn(puts.collect(), vec![])).expect("nothing to refuse");
+        world.run(&txn(puts.collect(), vec![])).expect("a valid transaction");
     }
     world
 }
 
-/// The range alone, evaluated at once: a transaction has so many looks for itself that the store's keys take few.
+/// Evaluates a range directly on the store, without a work limit.
 fn read_at_once(world: &World, request: &RangeRequest) -> crate::request::RangeResponse {
     world.store.range(request).expect("a readable revision")
 }
@@ -28,9 +29,9 @@ fn sorted(text: &str) -> RangeRequest {
     RangeRequest { order, target: SortTarget::Mod, limit: 3, ..RangeRequest::of(range(text)) }
 }
 
-/// The large ranges of a transaction, and what the store said at that place in it.
+/// Compares each deferred range with a direct read at the same point in the transaction.
 #[test]
-fn a_range_left_for_later_sees_the_writes_before_it_and_none_after() {
+fn deferred_range_sees_only_earlier_writes() {
     let historic = RangeRequest { revision: 10, ..sorted("a..") };
     for request in [sorted("a.."), RangeRequest::of(range("k..")), historic] {
         let steps = || {
@@ -41,7 +42,7 @@ fn a_range_left_for_later_sees_the_writes_before_it_and_none_after() {
                 put("k1", "3"),
             ]
         };
-        // Each step as a transaction of its own, at a store of its own that is as it was before.
+        // For the expected results, run each prefix of the steps as one transaction on a fresh store.
         let expected: Vec<_> = (0..=steps().len())
             .map(|done| {
                 let mut world = large(KEYS);
@@ -58,7 +59,7 @@ fn a_range_left_for_later_sees_the_writes_before_it_and_none_after() {
         let unfinished = run(&mut write, &mut world.leases, &txn(between, vec![])).unwrap().unwrap_err();
         write.finish();
         let view = world.store.view();
-        // What comes after it, and a compaction of what it reads, do not matter.
+        // Later writes and compactions must not affect the deferred ranges.
         world.run(&txn(vec![delete("a..")], vec![])).unwrap();
         world.store.compact(world.store.revision()).unwrap();
         while world.store.compact_slice(100) {}
@@ -75,7 +76,7 @@ fn a_range_left_for_later_sees_the_writes_before_it_and_none_after() {
 }
 
 #[test]
-fn ranges_share_what_may_be_looked_at_and_the_rest_is_left_for_later() {
+fn ranges_beyond_shared_budget_are_deferred() {
     let mut world = large(KEYS);
     let is_later = |world: &mut World, ranges: Vec<TxnOp>| {
         let mut write = world.store.write();
@@ -95,7 +96,7 @@ fn ranges_share_what_may_be_looked_at_and_the_rest_is_left_for_later() {
         is_later(&mut world, vec![count(), get("a"), get("k.."), count()]),
         [false, false, true, true]
     );
-    // One look for the range, and one more than its limit.
+    // A range costs one look itself, plus `limit + 1` for its keys.
     assert_eq!(is_later(&mut world, vec![first(RANGE_LOOKS_MAX - 2)]), [false; 0]);
     assert_eq!(is_later(&mut world, vec![first(RANGE_LOOKS_MAX - 1)]), [true]);
     assert_eq!(is_later(&mut world, vec![first(998), first(998)]), [false; 0]);
@@ -103,8 +104,8 @@ fn ranges_share_what_may_be_looked_at_and_the_rest_is_left_for_later() {
 }
 
 #[test]
-fn compares_of_too_many_keys_are_refused_and_nothing_is_changed() {
-    // Each compare counts for eight looks, and one for each key.
+fn compares_of_too_many_keys_are_rejected() {
+    // Each compare costs eight looks, plus one per key.
     const KEYS: u64 = COMPARE_LOOKS_MAX / 10 - 8;
     let mut world = large(KEYS);
     let all = || holds("k..", CompareResult::Equal, CompareOperand::Version(1));
@@ -116,18 +117,18 @@ fn compares_of_too_many_keys_are_refused_and_nothing_is_changed() {
     let put_one = || vec![put("a", "x")];
     assert!(world.run(&with(10, put_one())).unwrap().succeeded);
     world.assert_refused(&with(11, put_one()), RequestError::TooManyKeysCompared);
-    // Nested ones count too, where they are on the path.
+    // Nested compares count too, if they are on the path.
     let inner = |compares| TxnOp::Txn(with(compares, put_one()));
     assert!(world.run(&with(5, vec![inner(5)])).unwrap().succeeded);
     world.assert_refused(&with(5, vec![put("b", "x"), inner(6)]), RequestError::TooManyKeysCompared);
     let mut fails = with(5, vec![inner(6)]);
     fails.compares[0].result = CompareResult::NotEqual;
     assert!(!world.run(&fails).unwrap().succeeded);
-    // The first that does not hold ends it.
+    // Evaluation stops at the first compare that fails.
     let mut fails = with(100, put_one());
     fails.compares[0].result = CompareResult::Greater;
     assert!(!world.run(&fails).unwrap().succeeded);
-    // A range without keys is compared as one, whatever it held before: a compaction may have swept it or not.
+    // Deleted keys cost nothing, because a compaction may or may not have swept them.
     world.run(&txn(vec![delete("k..")], vec![])).unwrap();
     let gone = Txn {
         compares: vec![holds("k..", CompareResult::Equal, CompareOperand::Version(0)); 128],
@@ -137,7 +138,7 @@ fn compares_of_too_many_keys_are_refused_and_nothing_is_changed() {
 }
 
 #[test]
-fn a_long_value_that_is_compared_counts_for_many_looks() {
+fn value_compare_cost_grows_with_value_size() {
     let mut world = World::new();
     let value = "v".repeat(1 << 20);
     world.run(&txn(vec![put("a", &value)], vec![])).unwrap();

@@ -1,9 +1,9 @@
-//! What is refused before anything is looked at, and what needs no log.
+//! Tests of the validation that needs no store, and of detecting read-only transactions.
 
 use super::*;
 
 #[test]
-fn every_list_at_every_level_has_its_budget() {
+fn op_limit_applies_at_every_nesting_level() {
     use RequestError::TooManyOps;
     let gets = |count: usize| -> Vec<TxnOp> { (0..count).map(|_| get("a")).collect() };
     let compares = |count: usize| -> Vec<Compare> {
@@ -173,7 +173,7 @@ fn no_path_writes_a_key_twice() {
             { txn(vec![nested(vec![delete("a")], vec![]), nested(vec![put("a", "")], vec![])], vec![]) },
             Err(DuplicateKey),
         ),
-        // As in etcd: a nested put is held against the deletes seen so far, not against those to come.
+        // As in etcd, a nested put is checked only against the deletes seen so far, not against later ones.
         (
             "two nested, put and then delete",
             { txn(vec![nested(vec![put("a", "")], vec![]), nested(vec![delete("a")], vec![])], vec![]) },
@@ -196,7 +196,7 @@ fn no_path_writes_a_key_twice() {
 }
 
 #[test]
-fn what_only_reads_needs_no_log() {
+fn read_only_and_serializable_txns_are_detected() {
     let local = || TxnOp::Range(RangeRequest { serializable: true, ..RangeRequest::of(range("a")) });
     let table = [
         ("nothing", txn(vec![], vec![]), true, true),

@@ -1,4 +1,4 @@
-//! How many there are, as a member's metrics say.
+//! Tests of the stream and watcher counts that the metrics report.
 
 use super::slices::watch_from;
 use crate::ids::{StreamId, WatchId};
@@ -7,7 +7,7 @@ use crate::time::Time;
 use crate::watch::{Hub, WatchInput};
 
 #[test]
-fn streams_and_watchers_are_counted_while_they_are_there() {
+fn counts_track_open_streams_and_watchers() {
     let (store, mut hub) = (Store::new(), Hub::new(1_000, 1_000, 1));
     let mut handle = |stream, input| {
         hub.handle(Time::ZERO, StreamId(stream), input, &store);
@@ -20,7 +20,7 @@ fn streams_and_watchers_are_counted_while_they_are_there() {
     }
     assert_eq!(handle(2, watch_from(0)), (2, 4));
     assert_eq!(handle(1, WatchInput::Cancel(WatchId(1))), (2, 3));
-    assert_eq!(handle(2, watch_from(0)), (2, 4), "in the place that was free");
+    assert_eq!(handle(2, watch_from(0)), (2, 4), "the free slot is reused");
     assert_eq!(handle(1, WatchInput::Close), (1, 2));
     assert_eq!(handle(2, WatchInput::Close), (0, 0));
 }

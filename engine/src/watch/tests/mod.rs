@@ -1,5 +1,5 @@
-//! The hub against its claims: golden scripts, a model that filters the whole history, histories longer than a
-//! slice, and range maps against lists.
+//! Tests of the hub: golden scripts, a model that filters the whole history, histories longer than a slice,
+//! and a comparison of the range map with a list.
 
 mod counts;
 mod random;

@@ -1,7 +1,7 @@
-//! The hub against the plainest model: every watcher's stream is its filter over the whole history.
+//! Compares the hub with a simple model, in which each watcher receives the whole history through its filter.
 //!
-//! Nothing of the hub is looked into. What a watcher may be told follows from what was asked, what was written and
-//! compacted, and what it was sent before, in the order of the responses.
+//! This is a black-box test. Each response is checked in order against the requests, the writes and
+//! compactions, and the earlier responses.
 
 use crate::ids::{LeaseId, StreamId, WatchId};
 use crate::key_range::KeyRange;
@@ -17,17 +17,17 @@ use std::collections::{BTreeMap, VecDeque};
 /// A watcher as its client sees it.
 struct Seen {
     create: WatchCreate,
-    /// Nothing below is for it.
+    /// The first revision that the watcher should receive.
     from: i64,
     /// Positions of its events so far.
     events: Vec<(i64, u32)>,
-    /// The last fragment said that there is more of its revision.
+    /// Whether the last response was a fragment whose revision continues.
     is_torn: bool,
     is_over: bool,
 }
 
 impl Seen {
-    /// What of the history up to a revision is for it.
+    /// The positions of the events that the watcher should receive up to revision `up_to`.
     fn wanted(&self, history: &[RecordRef], up_to: i64) -> Vec<(i64, u32)> {
         let create = &self.create;
         let is_wanted = |record: &&RecordRef| {
@@ -38,13 +38,13 @@ impl Seen {
         history.iter().filter(is_wanted).map(RecordRef::position).collect()
     }
 
-    /// The first revision it has not been sent whole, where there is one.
+    /// The first revision that has not been sent in full, if any.
     fn next_wanted(&self, history: &[RecordRef]) -> Option<i64> {
         self.wanted(history, i64::MAX).get(self.events.len()).map(|(main, _)| *main)
     }
 }
 
-/// What the clients of all streams know, and what they are owed.
+/// The client-side state of all streams.
 #[derive(Default)]
 struct Clients {
     seen: BTreeMap<(StreamId, WatchId), Seen>,
@@ -77,7 +77,8 @@ fn random_create(random: &mut u64, revision: i64) -> WatchCreate {
 
 const STREAMS: u64 = 3;
 
-/// Ordered, unique, reliable, atomic, bookmarkable: checked on every output of one random run.
+/// Runs one random test, and checks on every response that watches are ordered, unique, reliable, atomic and
+/// bookmarkable.
 fn run(seed: u64) -> Clients {
     let mut random = seed;
     let (mut store, mut hub) = (Store::new(), Hub::new(400, 1_000, seed));
@@ -107,12 +108,12 @@ fn run(seed: u64) -> Clients {
             5..=8 => clients.drain(stream, now, &mut hub, &store),
             _ => write(&mut random, &mut store, &mut hub, &mut history),
         }
-        // Sometimes several of these go into one window.
+        // Sometimes skip the pump, so that several steps share one window.
         if !next_random(&mut random).is_multiple_of(3) {
             clients.take(now, &mut hub, &store, &history);
         }
     }
-    // With room for all, everything arrives.
+    // Drain all streams until every event has arrived.
     let now = Time::from_ms(600 * 50);
     clients.take(now, &mut hub, &store, &history);
     let mut rounds = 0;
@@ -185,7 +186,7 @@ impl Clients {
                 seen.events.extend(events.iter().map(|event| event.record.position()));
                 seen.is_torn = *fragment;
                 self.fragments += usize::from(*fragment);
-                // Atomic and reliable: after each response, whole revisions and no gap.
+                // Atomic and reliable: the events so far form whole revisions without gaps.
                 let want = seen.wanted(history, seen.events.last().unwrap().0);
                 assert!(want.starts_with(&seen.events), "{:?} is not a prefix of {want:?}", seen.events);
                 assert_eq!(
@@ -199,7 +200,7 @@ impl Clients {
                     |of: &StreamId, one: &WatchId| *of == stream && (*id == WatchId(-1) || one == id);
                 let mut live =
                     self.seen.iter().filter(|((of, one), seen)| concerned(of, one) && !seen.is_over);
-                assert!(live.clone().next().is_some(), "progress for nobody");
+                assert!(live.clone().next().is_some(), "progress without a live watcher");
                 assert!(live.all(|(_, seen)| {
                     seen.create.start_revision <= *revision
                         && !seen.is_torn
@@ -214,7 +215,7 @@ impl Clients {
                 seen.is_over = true;
                 self.compacted += 1;
                 assert_eq!(*compact_revision, store.compacted_revision());
-                // Justified: it asked for, or was still owed, something that is compacted away.
+                // The cancellation is justified only if the start revision or a pending event was compacted.
                 let next = seen.next_wanted(history);
                 let is_lost = |revision: i64| revision < *compact_revision;
                 assert!(
@@ -227,7 +228,8 @@ impl Clients {
     }
 }
 
-/// The previous value is the state at the revision before, or absent where that was compacted away; nothing else.
+/// Checks that a previous value, if present, was requested and is the key's version at the previous revision.
+/// It may be absent because of a compaction.
 fn check_previous(is_asked: bool, event: &Event, history: &[RecordRef]) {
     let Some(prev) = &event.prev else { return };
     let before = history
@@ -246,7 +248,7 @@ fn hub_agrees_with_a_filter_of_the_whole_history() {
         progress_of_all += clients.progress_of_all;
         fragments += clients.fragments;
     }
-    // The runs come into the corners they are there for.
+    // Check that the runs reached the edge cases.
     assert!(
         compacted > 50 && progress_of_all > 50 && fragments > 50,
         "{compacted} {progress_of_all} {fragments}"

@@ -1,4 +1,4 @@
-//! The range map against a list of every range.
+//! Compares the range map with a plain list of ranges.
 
 use crate::key_range::KeyRange;
 use crate::watch::range_map::{RangeMap, Slot, next_random};
@@ -25,7 +25,7 @@ fn run(seed: u64) {
     let mut map = RangeMap::new(seed);
     let mut list: Vec<(Slot, KeyRange)> = Vec::new();
     for step in 0..2_000u32 {
-        // Grows for a while, then shrinks to nothing, so that trees of every size are cut and joined.
+        // Grow and then shrink the map, so that trees of every size are split and merged.
         let grows = next_random(&mut random) % 10 < if step < 800 { 7 } else { 3 };
         if grows {
             let range = range(&mut random);
@@ -49,7 +49,7 @@ fn run(seed: u64) {
     for (slot, range) in list.drain(..) {
         map.remove(&range, slot);
     }
-    assert!(map.is_empty(), "seed {seed}: something is left of nothing");
+    assert!(map.is_empty(), "seed {seed}: the map is not empty");
 }
 
 #[test]
@@ -57,10 +57,10 @@ fn range_map_agrees_with_a_list() {
     (0..40).for_each(run);
 }
 
-/// Whatever order spans come in, the tree stays shallow: ascending starts would make a plain search tree a list, and
-/// 100,000 of them would overflow the stack here.
+/// The tree must stay shallow for any insertion order. Ascending starts would degenerate a plain search tree
+/// into a list, and 100,000 of them would overflow the stack.
 #[test]
-fn spans_in_order_do_not_make_a_list() {
+fn ascending_spans_keep_tree_shallow() {
     let mut map = RangeMap::new(7);
     let span = |at: u32| KeyRange::Span {
         start: Bytes::copy_from_slice(&at.to_be_bytes()),

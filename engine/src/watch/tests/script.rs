@@ -1,13 +1,15 @@
 //! Runs the golden scripts of `testscripts/`.
 //!
-//! Streams: `open S`, `create S RANGE… [start= id= …]`, `cancel S ID`, `progress S`, `close S`. The store:
-//! `put k=v …`, `del RANGE`, `txn "put k v" "del RANGE" …` are one revision each, published at once; `compact R`;
-//! `restore OPERATION…` makes a newer store elsewhere, one revision for each operation, and installs it. A RANGE is
-//! a key, a key and an end, or a key and `..`; a value `1x300` is 300 times `1`.
+//! Stream commands: `open S`, `create S RANGE… [start= id= …]`, `cancel S ID`, `progress S`, `close S`. Store
+//! commands: `put k=v …`, `del RANGE` and `txn "put k v" "del RANGE" …` each create and publish one revision,
+//! and `compact R` compacts. `restore OPERATION…` simulates installing a newer snapshot, with one revision
+//! per operation. A RANGE is a key, a key and an end, or a key and `..`. The value `1x300` is `1` repeated
+//! 300 times.
 //!
-//! After each command the hub is pumped until it has no more to say, and each client takes in what it was sent, but
-//! for streams opened with `slow`: those wait for `drain S`. Between `hold` and `pump` nothing is pumped at all.
-//! `after MS` lets time pass, waking when the hub asks to be. Responses are shown as `stream/watcher what`.
+//! After each command, the hub is pumped until it has no more output, and all streams are drained. Streams
+//! opened with `slow` are drained only by `drain S`. Nothing is pumped between `hold` and `pump`. `after MS`
+//! advances time, and pumps at each of the hub's deadlines. Responses are printed as
+//! `stream/watcher description`.
 
 use crate::ids::{LeaseId, StreamId, WatchId};
 use crate::key_range::KeyRange;
@@ -45,7 +47,7 @@ struct Runner {
     now: Time,
     has_leader: bool,
     is_held: bool,
-    /// Slow streams, and how many bytes of responses each has waiting to be taken in.
+    /// The undrained bytes of each slow stream.
     slow: BTreeMap<StreamId, usize>,
 }
 
@@ -132,7 +134,7 @@ impl Runner {
         })
     }
 
-    /// One revision, published as the engine does once it is applied.
+    /// Writes one revision and publishes it, as the engine does after apply.
     fn write(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<(), Box<dyn Error>> {
         let mut write = self.store.write();
         match name {
@@ -183,7 +185,7 @@ impl Runner {
         Ok(said)
     }
 
-    /// Shows what is to be sent, round by round, until nothing more can be.
+    /// Pumps and prints responses until there are no more.
     fn pump(&mut self, said: &mut String) -> Result<(), Box<dyn Error>> {
         loop {
             let mut out = WatchEffects::default();
@@ -202,7 +204,7 @@ impl Runner {
         }
     }
 
-    /// Where the hub and every stream stands.
+    /// Formats the state of the hub and of every stream.
     fn state(&self) -> String {
         let mut text =
             format!("revision {}, compacted {}\n", self.hub.revision, self.store.compacted_revision());

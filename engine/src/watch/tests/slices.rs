@@ -1,4 +1,4 @@
-//! Histories and windows larger than what is looked at in one go.
+//! Tests of histories and windows that exceed one slice.
 
 use crate::ids::{LeaseId, StreamId};
 use crate::key_range::KeyRange;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 const STREAM: StreamId = StreamId(1);
-/// One revision of more changes than a window or a slice has.
+/// A number of changes per revision that exceeds a full window.
 const LARGE: usize = WINDOW_RECORDS_MAX + 500;
 
 fn write(store: &mut Store, keys: impl Iterator<Item = usize>) -> Vec<RecordRef> {
@@ -40,7 +40,7 @@ pub(super) fn watch_from(start_revision: i64) -> WatchInput {
     })
 }
 
-/// Pumps once and takes everything in; collects the positions each watcher was sent, a response at a time.
+/// Pumps once, drains every response, and collects the positions sent to each watcher.
 fn pump(hub: &mut Hub, store: &Store, sent: &mut BTreeMap<i64, Vec<(i64, u32)>>) -> bool {
     let mut out = WatchEffects::default();
     let has_more = hub.pump(Time::ZERO, store, &mut out);
@@ -134,7 +134,7 @@ fn pump_all(hub: &mut Hub, store: &Store) -> (WatchEffects, usize) {
 }
 
 #[test]
-fn a_large_revision_is_prepared_in_slices_and_sent_whole() {
+fn large_revision_is_prepared_in_slices_and_sent_whole() {
     let all = with_previous(0);
     let watchers = [
         all.clone(),
@@ -170,7 +170,7 @@ fn a_large_revision_is_prepared_in_slices_and_sent_whole() {
 }
 
 #[test]
-fn a_compaction_during_the_slices_drops_all_previous_values_or_cancels_the_watcher() {
+fn compaction_between_slices_drops_prev_kvs_or_cancels_watcher() {
     for compacted in [3, 4] {
         let (mut hub, mut store) = large_delete(&[]);
         let changes = write(&mut store, 0..1);
