@@ -21,35 +21,36 @@ use detcd_engine::{probe, tunable};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Writes that share a sync, at most. The engine has few in flight at a time; this bounds memory.
+/// The maximum number of writes that share one fsync. The engine has few in flight at a time, so this only
+/// bounds memory.
 const SHARED_MAX: usize = 1024;
 
-/// Between two looks whether a full disk has room again.
+/// The interval at which a full disk is checked for free space.
 const LOOKS_FOR_ROOM_MS: u64 = 1000;
 
-/// Work on the log, done in order.
+/// A job for the log task. Jobs are processed in order.
 #[derive(Debug)]
 pub(crate) enum LogJob {
-    /// Make durable.
+    /// Append records and sync them.
     Persist(Persist),
-    /// Give the file of a received snapshot its name: the engine has taken it, and the record of that comes next.
+    /// Rename a received snapshot into place. The engine has accepted it, and its `Installed` record follows.
     NameSnapshot(TakenSnapshot),
-    /// A durable snapshot covers everything up to here.
+    /// A durable snapshot covers all entries up to this index.
     RemoveUpTo(u64),
-    /// Other members need this much of the log.
+    /// Retain this much of the log for other members.
     Retain(Retention),
 }
 
-/// A received snapshot that the engine has taken.
+/// A received snapshot that the engine has accepted.
 #[derive(Debug)]
 pub(crate) struct TakenSnapshot {
     pub(crate) file: SnapshotTmp,
     pub(crate) name: SnapshotName,
-    /// Told once it has its name.
+    /// Notified once the file has been renamed into place.
     pub(crate) receiver: oneshot::Sender<Fate>,
 }
 
-/// The log, and what is done with it.
+/// The task that owns and writes the WAL.
 pub(crate) struct LogTask {
     pub(crate) wal: Wal,
     pub(crate) store: Arc<ValueStore>,
@@ -59,18 +60,19 @@ pub(crate) struct LogTask {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Arc<TaskMetrics>,
     pub(crate) room: Room,
-    /// A received snapshot that has its name, and the log does not say yet that it was installed.
+    /// A received snapshot that has been renamed into place, but whose installation the WAL does not record
+    /// yet.
     pub(crate) named: Option<Named>,
 }
 
-/// What the log knows of the disk's room.
+/// Tracks whether the disk is full, and which segments can be removed.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
-    /// When it is looked whether there is some again; `None` while there is.
+    /// The time of the next check for free space. `None` unless the disk is full.
     looks_at: Option<Time>,
-    /// What came while an append waited for it.
+    /// Jobs that arrived while an append was waiting for free space.
     deferred: Vec<LogJob>,
-    /// A durable snapshot covers everything up to here.
+    /// A durable snapshot covers all entries up to this index.
     covered: u64,
     retention: Retention,
     /// The oldest segment may have become removable.
@@ -91,8 +93,9 @@ impl Room {
     }
 }
 
-/// Always 0 outside a simulation. On real threads, votes can reach a candidate before this task has told it that its term
-/// is durable. The simulator has one thread, so it provokes that race by pausing the task after every other vote request.
+/// Always 0 outside a simulation. On real threads, votes can reach a candidate before this task has reported
+/// that its term is durable. The simulator has one thread, so it provokes that race by pausing the task after
+/// every other vote request.
 fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
     let pause_ms = tunable!(WalPreemptionMs, 0);
     let is_vote_request = |message: &PeerMessage| matches!(&message.body, PeerBody::Raft(raft) if raft.kind == RaftMessageKind::Vote);
@@ -102,14 +105,14 @@ fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
 }
 
 impl LogTask {
-    /// Until nobody can send more work; what was sent is done first.
+    /// Runs until the job channel is closed and drained, or the disk fails.
     pub(crate) async fn run(mut self, failed: mpsc::UnboundedSender<MemberError>) {
         let ended = match self.work_on().await {
             Ok(()) => self.wal.stop().await,
             failure => failure,
         };
         if let Err(error) = ended {
-            // Nothing is retried, and no `Persisted` follows: nobody is told of what may not be there.
+            // Do not retry or report `Persisted`, because the data may not be durable.
             drop(failed.send(error.into()));
         }
     }
@@ -123,7 +126,8 @@ impl LogTask {
         Ok(())
     }
 
-    /// Until there is work, or it is time to look for room. False once there will be no more work.
+    /// Waits for jobs or for the next free space check. Returns `false` once the job channel is closed and
+    /// drained.
     async fn wait(&mut self, waiting: &mut Vec<LogJob>) -> bool {
         waiting.append(&mut self.room.deferred);
         if !waiting.is_empty() {
@@ -149,10 +153,11 @@ impl LogTask {
                     batches.push(records);
                     then_send.extend(messages);
                 }
-                // I18. Before any record of this round: the one that says that it was installed is among them, or follows.
+                // I18: rename before writing any record of this round, because the `Installed` record is in
+                // this round or a later one.
                 LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }) => {
                     self.named = Some(file.name(name).await?);
-                    // Whoever sent it may have stopped waiting.
+                    // The requester may have stopped waiting.
                     drop(receiver.send(Fate::Installed));
                 }
                 LogJob::RemoveUpTo(index) => self.room.cover(index),
@@ -171,16 +176,16 @@ impl LogTask {
             self.clock.sleep_until(self.clock.now().plus_ms(preemption_ms)).await;
         }
         if let Some(id) = newest {
-            // A main loop that is gone has stopped in order: nobody waits for this any more.
+            // This fails only if the main loop has already stopped.
             drop(self.events.send(Input::Persisted(id).into()));
         }
-        // Nobody waits for either.
+        // Clean up last, because no request waits for it.
         self.remove_replaced(&batches).await?;
         self.remove_covered().await
     }
 
-    /// Once the log says that a received snapshot was installed: a member that is sent one after the other, and comes to write none
-    /// of its own, would fill its disk with them.
+    /// Removes old snapshots once the WAL records the installation of a received one. Otherwise a member that
+    /// receives many snapshots without writing its own would fill its disk.
     async fn remove_replaced(&mut self, appended: &[Vec<LogRecord>]) -> Result<(), DiskError> {
         let is_installed = |record: &LogRecord| matches!(record, LogRecord::Installed { .. });
         match self.named.take_if(|_| appended.iter().flatten().any(is_installed)) {
@@ -189,7 +194,8 @@ impl LogTask {
         }
     }
 
-    /// Gigabytes can become obsolete at once, so waiting writes go first after each segment.
+    /// Removes obsolete segments. Gigabytes can become obsolete at once, so this yields to queued jobs after
+    /// each segment.
     async fn remove_covered(&mut self) -> Result<(), DiskError> {
         while self.room.may_remove {
             self.room.may_remove =
@@ -201,7 +207,8 @@ impl LogTask {
         Ok(())
     }
 
-    /// Waits for room where there is none. Meanwhile this member acknowledges nothing, and the others go on without it.
+    /// Appends the batches, waiting for free space if the disk is full. In the meantime this member
+    /// acknowledges nothing, and the cluster continues without it.
     async fn append(&mut self, batches: &[Vec<LogRecord>]) -> Result<(), DiskError> {
         let began = Stopwatch::start();
         let mut left = batches;
@@ -222,7 +229,7 @@ impl LogTask {
                     job => self.room.deferred.push(job),
                 }
             }
-            // Nothing else may give room back.
+            // Removing obsolete segments may be the only way to free space.
             self.remove_covered().await?;
         }
         if !batches.is_empty() {
@@ -231,7 +238,8 @@ impl LogTask {
         Ok(())
     }
 
-    /// Checks that there is room for the reserve and the next segment, so that the engine knows before this one is full.
+    /// Checks that there is space for the reserve and the next segment, so that the engine is notified before
+    /// the current segment is full.
     async fn look_for_room(&mut self) -> Result<(), DiskError> {
         if self.room.looks_at.is_none_or(|looks_at| looks_at <= self.clock.now()) {
             let has_room = self.store.reserve.restore().await? && self.wal.make_room().await?;

@@ -1,4 +1,4 @@
-//! In which order the log's task does its work, and who hears of what when.
+//! Tests the ordering of the log task's writes, messages and notifications.
 
 use super::*;
 use crate::clock::BoxFuture;
@@ -20,7 +20,7 @@ use std::sync::Mutex;
 
 const ME: MemberId = MemberId(7);
 
-/// Notes of each message whether what it speaks of was durable when it left.
+/// A transport that records, for each message, whether its entry was durable when it was sent.
 #[derive(Debug)]
 struct Post {
     machine: Machine,
@@ -44,7 +44,7 @@ fn text(index: u64) -> String {
     format!("<entry {index}>{}", "-".repeat(200))
 }
 
-/// Whether an entry is there after a crash that keeps nothing else.
+/// Whether an entry survives a crash that discards all unsynced data.
 fn is_durable(machine: &Machine, index: u64) -> bool {
     let (text, left) = (text(index), machine.left(Kept::Nothing, Kept::Nothing));
     left.values().flatten().any(|file| file.windows(text.len()).any(|part| part == text.as_bytes()))
@@ -59,7 +59,7 @@ fn place(index: u64) -> SnapshotMeta {
     SnapshotMeta { index, term: 1, voters: vec![ME], learners: Vec::new() }
 }
 
-/// An entry, and a message that says that it is there.
+/// Returns a job that persists an entry and then sends a message that acknowledges it.
 fn persist(index: u64) -> LogJob {
     let data = Bytes::from(text(index));
     let entries = vec![LogEntry { term: 1, index, kind: EntryKind::Commands, data }];
@@ -74,7 +74,7 @@ fn persist(index: u64) -> LogJob {
     LogJob::Persist(Persist { id: PersistId(index), records, then_send: vec![message] })
 }
 
-/// The task at work on a log that begins after entry 1.
+/// A running log task whose WAL starts after entry 1.
 struct Running {
     machine: Machine,
     jobs: mpsc::UnboundedSender<LogJob>,
@@ -85,10 +85,10 @@ struct Running {
 impl Running {
     async fn start() -> Running {
         let machine = Machine::with(&Tree::from(["/wal", "/snap"].map(|dir| (PathBuf::from(dir), None))));
-        let mut wal = Wal::create(&machine.boot(), config()).await.expect("a disk that works");
+        let mut wal = Wal::create(&machine.boot(), config()).await.expect("no disk error");
         let hard_state = HardState { term: 1, vote: MemberId(0), commit: 1 };
         let begun = vec![LogRecord::Installed { hard_state, meta: place(1) }];
-        wal.append_all(&[begun]).await.expect("a disk that works");
+        wal.append_all(&[begun]).await.expect("no disk error");
         let post = Arc::new(Post { machine: machine.clone(), sent: Mutex::default() });
         let (jobs, queue) = mpsc::unbounded_channel();
         let (told, inputs) = mpsc::unbounded_channel();
@@ -108,23 +108,24 @@ impl Running {
     }
 
     fn ask(&self, job: LogJob) {
-        self.jobs.send(job).expect("it works on");
+        self.jobs.send(job).expect("the task is running");
     }
 
-    /// The next thing that the engine is told.
+    /// Returns the next input for the engine.
     async fn told(&mut self) -> Input {
         let Some(Event::Input(input)) = self.inputs.recv().await else { panic!("expected an input") };
         input
     }
 
-    /// What the engine is told until this is persisted, which it is then.
+    /// Collects the engine's inputs until `last` is persisted, and asserts that each persisted entry is
+    /// durable.
     async fn persisted(&mut self, last: u64) -> Vec<String> {
         let mut told = Vec::new();
         loop {
             let input = self.told().await;
             told.push(format!("{input:?}"));
             if let Input::Persisted(PersistId(index)) = input {
-                assert!(is_durable(&self.machine, index), "{index} is said to be durable");
+                assert!(is_durable(&self.machine, index), "{index} was reported before it was durable");
                 if index == last {
                     return told;
                 }
@@ -133,7 +134,7 @@ impl Running {
     }
 }
 
-/// Runs a test in which nothing takes time: what has not come about once everybody had many turns never will.
+/// Runs a test without timers, and panics if it has not completed after many scheduler turns.
 pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(async {
@@ -144,12 +145,12 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
             }
             tokio::task::yield_now().await;
         }
-        panic!("it waits for ever");
+        panic!("the test did not complete");
     })
 }
 
 #[test]
-fn nobody_hears_of_what_is_not_durable() {
+fn messages_are_sent_only_after_sync() {
     run(async {
         let mut log = Running::start().await;
         for first in [2, 5, 8] {
@@ -160,7 +161,7 @@ fn nobody_hears_of_what_is_not_durable() {
     });
 }
 
-/// Whether a start would notice that a byte of this entry has changed since.
+/// Whether recovery would detect a flipped bit in this entry.
 async fn is_damage_noticed(machine: &Machine, index: u64) -> bool {
     let mut left = machine.left(Kept::All, Kept::All);
     let text = text(index);
@@ -173,7 +174,7 @@ async fn is_damage_noticed(machine: &Machine, index: u64) -> bool {
 }
 
 #[test]
-fn damage_to_the_last_entry_is_told_from_a_torn_write_once_nothing_waits() {
+fn corrupt_last_entry_is_detected_once_idle() {
     run(async {
         let mut log = Running::start().await;
         log.ask(persist(2));
@@ -185,7 +186,7 @@ fn damage_to_the_last_entry_is_told_from_a_torn_write_once_nothing_waits() {
 }
 
 #[test]
-fn a_log_that_has_ended_has_nothing_to_lose() {
+fn stopped_wal_is_fully_durable() {
     run(async {
         let mut log = Running::start().await;
         (2..8).for_each(|index| log.ask(persist(index)));
@@ -200,18 +201,19 @@ fn a_log_that_has_ended_has_nothing_to_lose() {
     });
 }
 
-/// Where the record is there and the name is not, the member has lost its state.
+/// If the record were durable without the rename, the member would lose its state.
 #[test]
-fn a_received_snapshot_has_its_name_for_good_before_anything_is_written_behind_it() {
+fn snapshot_rename_is_durable_before_wal_writes() {
     run(async {
         let mut log = Running::start().await;
         let snap = Path::new("/snap");
         let writer = SnapshotWriter::create(&log.machine.boot(), snap, "received").await;
-        let file = writer.expect("a disk that works").complete().await.expect("a disk that works");
+        let file = writer.expect("no disk error").complete().await.expect("no disk error");
         let before = log.machine.calls().len();
         let name = SnapshotName { index: 9, term: 1 };
         let (receiver, named) = oneshot::channel();
-        // The record comes later. Nothing else that shares its write may come before the name either.
+        // The `Installed` record comes later. No other record that shares its write may precede the rename
+        // either.
         log.ask(persist(2));
         log.ask(LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }));
         log.ask(persist(3));
@@ -224,22 +226,22 @@ fn a_received_snapshot_has_its_name_for_good_before_anything_is_written_behind_i
 }
 
 #[test]
-fn of_snapshots_that_are_received_one_after_the_other_two_stay() {
+fn only_two_received_snapshots_are_retained() {
     run(async {
         let mut log = Running::start().await;
         let (disk, snap) = (log.machine.boot(), Path::new("/snap"));
         let names =
             |of: &[u64]| of.iter().map(|index| SnapshotName { index: *index, term: 1 }).collect::<Vec<_>>();
         for (at, index) in (2..).zip([10, 20, 30]) {
-            let writer = SnapshotWriter::create(&disk, snap, "received").await.expect("a disk that works");
-            let file = writer.complete().await.expect("a disk that works");
+            let writer = SnapshotWriter::create(&disk, snap, "received").await.expect("no disk error");
+            let file = writer.complete().await.expect("no disk error");
             let (name, (receiver, named)) = (SnapshotName { index, term: 1 }, oneshot::channel());
             log.ask(LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }));
             assert!(matches!(named.await, Ok(Fate::Installed)));
             if index == 30 {
-                // Until the log says that it is installed, a start would go back to the ones before.
+                // Until the WAL records the installation, recovery would use the earlier snapshots.
                 assert_eq!(
-                    snapshot_file::list(&*disk, snap).await.expect("a disk that works"),
+                    snapshot_file::list(&*disk, snap).await.expect("no disk error"),
                     names(&[10, 20, 30])
                 );
             }
@@ -248,32 +250,32 @@ fn of_snapshots_that_are_received_one_after_the_other_two_stay() {
             log.ask(LogJob::Persist(Persist { id: PersistId(at), records, then_send: Vec::new() }));
             while !matches!(log.told().await, Input::Persisted(id) if id == PersistId(at)) {}
         }
-        // What is written next is written once they are gone.
+        // The next write completes only after the old snapshots are removed.
         log.ask(persist(31));
         log.persisted(31).await;
-        assert_eq!(snapshot_file::list(&*disk, snap).await.expect("a disk that works"), names(&[20, 30]));
+        assert_eq!(snapshot_file::list(&*disk, snap).await.expect("no disk error"), names(&[20, 30]));
     });
 }
 
-/// Room for three segments, and nobody gives any back but the log itself.
+/// The disk has space for three segments, and only removing segments frees any.
 #[test]
-fn a_full_disk_is_waited_for_and_what_a_snapshot_covers_makes_room() {
+fn append_on_full_disk_resumes_after_segment_removal() {
     run(async {
         let mut log = Running::start().await;
         log.machine.has_room_for(Some(3 * 1024));
         (2..12).for_each(|index| log.ask(persist(index)));
         assert!(matches!(log.told().await, Input::LogRoom(false)));
         assert!(!is_durable(&log.machine, 11));
-        assert!(!log.machine.holds(Path::new("/wal/next.wal.tmp")), "it holds what room there is");
-        // Came meanwhile, and is not forgotten.
+        assert!(!log.machine.holds(Path::new("/wal/next.wal.tmp")), "the temporary segment was not removed");
+        // Jobs that arrive while the disk is full must not be lost.
         log.ask(persist(12));
         log.ask(LogJob::RemoveUpTo(6));
         log.ask(persist(13));
         let told = log.persisted(13).await;
         assert!(told.iter().any(|input| input == "LogRoom(true)"), "{told:?}");
         assert_eq!(log.post.sent.lock().expect("no panic while it is held").len(), 12);
-        let opened = wal::open(&log.machine.boot(), config(), 6).await.expect("a log that is whole");
-        let entries = opened.replay.finish(&place(6)).expect("a log that goes on from there").entries;
+        let opened = wal::open(&log.machine.boot(), config(), 6).await.expect("an intact WAL");
+        let entries = opened.replay.finish(&place(6)).expect("the WAL matches the snapshot").entries;
         assert!(entries.iter().map(|entry| entry.index).eq(7..14), "{entries:?}");
     });
 }

@@ -8,13 +8,13 @@ use std::io;
 /// A multiple of every logical block size.
 const ALIGNMENT_BYTES: usize = 4096;
 
-/// Makes the file's reads direct, if its file system can. Its other users must then use `read_at`.
+/// Enables direct I/O if the file system supports it. The file must then be read with `read_at`.
 pub(super) fn enable(file: &File) {
-    // tmpfs and some network file systems cannot. The reads then work as before.
+    // tmpfs and some network file systems do not support it. Reads then use the page cache.
     _ = fcntl_getfl(file).and_then(|flags| fcntl_setfl(file, flags | OFlags::DIRECT));
 }
 
-/// Returns fewer bytes only where the file ends.
+/// Reads `length` bytes using aligned I/O. Returns fewer only at the end of the file.
 pub(super) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     let head = (offset % ALIGNMENT_BYTES as u64) as usize;
     let aligned_length = (head + length).next_multiple_of(ALIGNMENT_BYTES);
@@ -47,7 +47,7 @@ mod tests {
     use detcd_engine::random::Random;
 
     #[test]
-    fn any_range_reads_as_it_does_through_the_cache() {
+    fn direct_reads_match_file_contents() {
         let (mut random, file) = (Random::new(1), tempfile::NamedTempFile::new().unwrap());
         let contents = Vec::from_iter((0..20_001).map(|_| random.below(256) as u8));
         std::fs::write(file.path(), &contents).unwrap();

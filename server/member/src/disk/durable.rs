@@ -1,5 +1,5 @@
-//! Creates and renames files outside a member's [`Disk`](super::Disk). Each function returns once its result survives a power
-//! loss, and an interrupted one leaves the old file or the new one.
+//! Creates and renames files outside a member's [`Disk`](super::Disk). Each function returns once its result
+//! survives a power loss, and an interrupted one leaves the old file or the new one.
 //!
 //! `server/tests/source_rules` keeps the rest of the server from doing that by itself.
 
@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// What becomes of a file that has the name already.
+/// How to handle an existing file at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     Replace,
@@ -18,15 +18,15 @@ pub enum Existing {
     Keep,
 }
 
-/// The directory that has the name of `path`.
+/// Returns the directory that contains `path`.
 pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the name of a file durable, or its removal.
+/// Syncs the parent directory, which makes the creation or removal of a file durable.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(parent(path)) {
-        // A drop box can be written but not read, so nothing can sync it alone.
+        // A write-only directory cannot be opened, so sync all file systems instead.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             rustix::fs::sync();
             Ok(())
@@ -40,7 +40,7 @@ pub fn stage(staged: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(staged)
 }
 
-/// Gives a complete file, which is at `staged`, its name.
+/// Syncs the complete file at `staged`, and durably renames it to `path`.
 pub fn publish(file: &File, staged: &Path, path: &Path, existing: Existing) -> io::Result<()> {
     file.sync_all()?;
     match existing {
@@ -53,7 +53,7 @@ pub fn publish(file: &File, staged: &Path, path: &Path, existing: Existing) -> i
 /// Replaces a small file, with mode 0600. Only one process may write it at a time.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let staged = staging_name(path);
-    // Another user's leftover, or a link, must not be written to.
+    // Never write to a symlink or to a file left by another user.
     _ = fs::remove_file(&staged);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged)?;
     let written = file.write_all(bytes).and_then(|()| publish(&file, &staged, path, Existing::Replace));
@@ -67,14 +67,15 @@ pub fn mark(path: &Path) -> io::Result<File> {
     sync_name(path).map(|()| file)
 }
 
-/// Copies a file to a directory that is not in use yet, and returns its length. An interruption can leave a part.
+/// Copies a file to a directory that is not in use yet, and returns its length. An interruption can leave a
+/// partial copy.
 pub fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let size_bytes = fs::copy(from, to)?;
     File::open(to)?.sync_all()?;
     sync_name(to).map(|()| size_bytes)
 }
 
-/// For a directory or a link whose contents are durable.
+/// Durably renames a directory or symlink. Its contents must already be durable.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_names(from, to)
@@ -90,7 +91,7 @@ pub fn create_dirs(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Succeeds if there is no such file.
+/// Durably removes a file. Succeeds if it does not exist.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -109,7 +110,7 @@ fn sync_names(from: &Path, to: &Path) -> io::Result<()> {
     if parent(from) == parent(to) { Ok(()) } else { sync_name(from) }
 }
 
-/// How file systems reject an operation that they lack. Those without hard links say `EPERM`.
+/// The errors that file systems return for an unsupported operation. Those without hard links return `EPERM`.
 const UNSUPPORTED: [Errno; 5] = [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::PERM];
 
 type Method = fn(&Path, &Path) -> io::Result<()>;
@@ -122,7 +123,8 @@ fn link_and_remove(from: &Path, to: &Path) -> io::Result<()> {
     fs::hard_link(from, to).and_then(|()| fs::remove_file(from))
 }
 
-/// Uses the first of the atomic `methods` that the file system has. Without one, a concurrent writer's file can be replaced.
+/// Renames without replacing, using the first of the atomic `methods` that the file system supports. If none
+/// is supported, a concurrent writer's file can be replaced.
 fn rename_new(from: &Path, to: &Path, methods: &[Method]) -> io::Result<()> {
     for method in methods {
         match method(from, to) {
@@ -142,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_name_is_given_once_on_every_kind_of_file_system() {
+    fn rename_new_rejects_existing_file_with_every_method() {
         let (no_flag, no_link): (Method, Method) =
             (|_, _| Err(Errno::INVAL.into()), |_, _| Err(Errno::PERM.into()));
         for methods in [[rename_without_replacing, no_link], [no_flag, link_and_remove], [no_flag, no_link]] {

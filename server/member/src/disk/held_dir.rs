@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Given back when it is dropped.
+/// A directory lock that is released on drop.
 #[derive(Debug)]
 pub(super) struct HeldDir(File);
 
 impl HeldDir {
-    /// `WouldBlock` where somebody else has it, in this process or in another.
+    /// Locks `dir`. Fails with `WouldBlock` if it is already locked, by this process or another.
     pub(super) fn take(dir: &Path) -> io::Result<HeldDir> {
         let handle = File::open(dir)?;
         handle.try_lock()?;
@@ -18,10 +18,10 @@ impl HeldDir {
 }
 
 impl Drop for HeldDir {
-    /// To close the file is not enough: a process that is being started has all files of this one until its program begins, and
-    /// the lock lasts as long as any of them is open.
+    /// Unlocks explicitly, because closing the file is not enough. A forked child inherits the descriptor
+    /// until it calls `exec`, and the lock lasts while any copy is open.
     fn drop(&mut self) {
-        // It fails where nothing is locked, and then there is nothing to give back.
+        // This can fail only if the lock is not held, so ignore the error.
         let _ = self.0.unlock();
     }
 }
@@ -31,14 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_given_back_whoever_else_has_its_file_open() {
+    fn drop_unlocks_despite_duplicated_descriptor() {
         let dir = tempfile::tempdir().expect("a directory");
-        let held = HeldDir::take(dir.path()).expect("nobody has it");
-        let of_a_process_that_starts = held.0.try_clone().expect("one more");
+        let held = HeldDir::take(dir.path()).expect("the directory is unlocked");
+        let of_a_process_that_starts = held.0.try_clone().expect("a duplicate descriptor");
         let refused = HeldDir::take(dir.path()).map_err(|error| error.kind());
         assert!(matches!(refused, Err(io::ErrorKind::WouldBlock)), "{refused:?}");
         drop(held);
-        HeldDir::take(dir.path()).expect("it was given back");
+        HeldDir::take(dir.path()).expect("the lock was released");
         drop(of_a_process_that_starts);
     }
 }

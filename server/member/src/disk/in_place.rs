@@ -1,7 +1,7 @@
 //! Turns copy-on-write off for a member's files.
 //!
-//! The WAL's segments and the reserve are preallocated, so that a write succeeds on a full volume. On btrfs, only the first write
-//! to a block would use that space.
+//! The WAL's segments and the reserve are preallocated, so that a write succeeds on a full volume. On btrfs,
+//! only the first write to a block would use that space.
 
 use std::path::Path;
 

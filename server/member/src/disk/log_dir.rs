@@ -1,8 +1,8 @@
-//! `--wal-dir`: a separate WAL directory, possibly on another disk. The data directory links to it, so a member finds
-//! its WAL regardless of its flags.
+//! `--wal-dir`: a separate WAL directory, possibly on another disk. The data directory links to it, so a
+//! member finds its WAL regardless of its flags.
 //!
-//! A copy of the data directory has the same link. The WAL directory therefore names the data directory that last used it, and is
-//! locked like that one.
+//! A copy of the data directory has the same link. The WAL directory therefore names the data directory that
+//! last used it, and is locked like that one.
 
 use super::held_dir::HeldDir;
 use super::{ReadIdentity, durable};
@@ -16,29 +16,29 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
-/// What the link is called, as the directory is without one.
+/// The name of the symlink, which is also the name of the WAL directory without `--wal-dir`.
 const NAME: &str = "wal";
 /// A file in the WAL directory, which holds the boot count of its data directory, a space, and its path.
 const OWNER: &str = "owner";
 /// `detcd recover` keeps the old WAL, and puts the new one in a subdirectory whose name begins with this.
 pub(crate) const RECOVERED_PREFIX: &str = "recovered-";
 
-/// Whether a directory is where a log is to be.
+/// Whether `path` is the standard location of a member's WAL.
 pub(super) fn is_of_a_log(path: &Path) -> bool {
     path.ends_with(NAME)
 }
 
-/// Makes a directory, and a link to it.
+/// Creates the WAL directory and a symlink to it.
 ///
 /// # Errors
-/// Something is in it, which may be the log of another member.
+/// Fails if the directory is not empty, because it may contain another member's WAL.
 pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
     let missing = count_missing(dir);
     for made in [Some(dir), link.parent()].into_iter().flatten() {
         DirBuilder::new().recursive(true).mode(0o700).create(made)?;
     }
     let dir = dir.canonicalize()?;
-    // An interrupted attempt leaves one of these.
+    // Ignore the owner file and its temporary file, which an interrupted attempt may have left.
     let own = [dir.join(OWNER), durable::staging_name(&dir.join(OWNER))];
     if let Some(entry) =
         fs::read_dir(&dir)?.find(|entry| !entry.as_ref().is_ok_and(|entry| own.contains(&entry.path())))
@@ -50,7 +50,7 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
         );
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, problem));
     }
-    // Its own name, and those of the directories that were made for it.
+    // Sync the directory's own entry, and those of the ancestors that were created for it.
     for above in dir.ancestors().skip(1).take(missing.max(1)) {
         File::open(above)?.sync_all()?;
     }
@@ -70,7 +70,7 @@ pub(super) fn find(data_dir: &Path, flag: Option<&Path>, read: ReadIdentity) -> 
     let (own, boot) = identity(&data_dir, read).unzip();
     let named = flag.and_then(|flag| wal_below(flag, &target, own));
     let other_owner = linked.as_deref().and_then(owner_of).filter(|owner| *owner != data_dir);
-    // The original has started again since this copy was made.
+    // Whether the original directory has started again since this copy was made.
     let is_ahead = |wal: &Path| read_owner(wal).zip(boot).is_some_and(|((used_in, _), own)| used_in > own);
     let wal = match (linked, named) {
         (None, None) => return Ok(None),
@@ -183,19 +183,20 @@ fn owner_of(wal: &Path) -> Option<PathBuf> {
     (owner.join("member").join(NAME).canonicalize().ok()? == wal).then(|| owner.canonicalize().ok())?
 }
 
-/// How many directories are to be made for this one to be there, itself included.
+/// Returns the number of directories to create for `dir` to exist, including `dir` itself.
 fn count_missing(dir: &Path) -> usize {
     dir.ancestors().take_while(|above| !above.as_os_str().is_empty() && !above.exists()).count()
 }
 
-/// Deletes the WAL of an unfinished member, because removing its directory would leave that behind. `flag` is `--wal-dir`.
+/// Deletes the WAL of an unfinished member, because removing its directory would leave that behind. `flag` is
+/// `--wal-dir`.
 ///
 /// The link alone proves nothing: the directory may be a copy of one that has been finished since.
 pub(super) fn empty_linked(dir: &Path, flag: Option<&Path>) -> io::Result<()> {
     let link = dir.join(NAME);
     let Some(wal) = link.canonicalize().ok().filter(|_| link.is_symlink()) else { return Ok(()) };
     let is_own = match read_owner(&wal) {
-        // Only `member` can have started.
+        // A nonzero boot count can only belong to `member`, because staging directories never start.
         Some((boot, owner)) => {
             owner == durable::parent(dir).canonicalize()? && (boot == 0 || dir.ends_with("member"))
         }
@@ -207,7 +208,7 @@ pub(super) fn empty_linked(dir: &Path, flag: Option<&Path>) -> io::Result<()> {
     }
     let mut names =
         fs::read_dir(&wal)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-    // The next attempt needs the proof too.
+    // Remove the owner file last, because a retry needs it to prove ownership.
     names.sort_by_key(|name| name == OWNER);
     names.iter().try_for_each(|name| fs::remove_file(wal.join(name)))?;
     if is_recovered(&wal) { fs::remove_dir(wal) } else { Ok(()) }
@@ -217,7 +218,7 @@ fn is_recovered(wal: &Path) -> bool {
     wal.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX))
 }
 
-/// Where the log of a member is, if that is not where it is to be: one that was begun stays where it is.
+/// Returns the location of the member's WAL if it differs from `wal_dir`. An existing WAL is never moved.
 pub fn found_elsewhere(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
     let found = data_dir.join("member").join(NAME).canonicalize().ok()?;
     let is_there =
@@ -230,14 +231,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owner_file_of_format_5_is_read() {
+    fn format_5_owner_file_is_parsed() {
         let wal = tempfile::tempdir().unwrap();
         durable::write(&wal.path().join("owner"), b"12 /var/lib/my detcd").unwrap();
         assert_eq!(read_owner(wal.path()), Some((12, "/var/lib/my detcd".into())));
     }
 
     #[test]
-    fn a_half_written_owner_file_does_not_block_the_next_attempt() {
+    fn partial_owner_file_does_not_block_retry() {
         let root = tempfile::tempdir().unwrap();
         let wal = root.path().join("separate");
         fs::create_dir(&wal).unwrap();
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_directory_that_created_a_wal_deletes_it() {
+    fn only_owner_directory_deletes_linked_wal() {
         for (staged, boot, is_deleted) in [
             ("original/member.tmp", 0, true),
             ("copy/member.tmp", 0, false),
@@ -275,13 +276,13 @@ mod tests {
         }
     }
 
-    /// The names of all of them are synced: after a loss of power the log would not be found.
+    /// Each of them must be synced, or the WAL could be unreachable after a power loss.
     #[test]
-    fn all_directories_that_a_log_needs_are_counted() {
+    fn count_missing_includes_all_missing_ancestors() {
         let above = tempfile::tempdir().expect("a directory");
         assert_eq!(count_missing(above.path()), 0);
         assert_eq!(count_missing(&above.path().join("a")), 1);
         assert_eq!(count_missing(&above.path().join("a/b/c")), 3);
-        assert_eq!(count_missing(Path::new("not-there/log")), 2, "from where the member runs");
+        assert_eq!(count_missing(Path::new("not-there/log")), 2, "relative to the working directory");
     }
 }

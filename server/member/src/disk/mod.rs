@@ -6,21 +6,21 @@
 //!
 //! - After a crash of the machine, only synced data is guaranteed. Of the bytes written since a file's last
 //!   `sync_data`, any subset of 512-byte sectors may survive, including later ones without earlier ones.
-//! - Creating, renaming or removing a file is durable only after its directory is synced. A rename within a directory
-//!   is atomic: the name refers to the old file or the new one, each with its synced contents.
+//! - Creating, renaming or removing a file is durable only after its directory is synced. A rename within a
+//!   directory is atomic: the name refers to the old file or the new one, each with its synced contents.
 //! - `preallocate` provides zeros. Once it is synced, later writes need no sync of the file's length.
-//! - A failed `sync_data` or `sync_dir` is fatal. The kernel may have dropped the dirty pages and marked them clean, so
-//!   a successful retry proves nothing ("fsyncgate", 2018). The member exits, and the next start reads what is really
-//!   on disk.
+//! - A failed `sync_data` or `sync_dir` is fatal. The kernel may have dropped the dirty pages and marked them
+//!   clean, so a successful retry proves nothing ("fsyncgate", 2018). The member exits, and the next start
+//!   reads what is really on disk.
 //! - Synced data can suffer bit rot. Everything that is read back is covered by a checksum.
-//! - Out of scope: a disk that falsely reports a sync, and other writers in the directory. The lock excludes a second
-//!   detcd member.
+//! - Out of scope: a disk that falsely reports a sync, and other writers in the directory. The lock excludes
+//!   a second detcd member.
 //!
 //! # Ownership
 //!
-//! A disk belongs to one member from start to stop. An operation whose task was aborted still takes effect, possibly
-//! late; `close` ends that. The directory lock is released only afterwards, so the previous member cannot modify files
-//! once the next one holds the lock.
+//! A disk belongs to one member from start to stop. An operation whose task was aborted still takes effect,
+//! possibly late; `close` ends that. The directory lock is released only afterwards, so the previous member
+//! cannot modify files once the next one holds the lock.
 
 #[cfg(target_os = "linux")]
 mod direct;
@@ -47,29 +47,29 @@ use std::sync::Arc;
 
 /// A file system. Every call may fail with any `io::Error`.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// Makes a directory that only its owner can enter (mode 0700), and those above it. One that exists is left alone.
+    /// Creates a directory and its missing parents with mode 0700. An existing directory is left unchanged.
     fn create_dir(&self, path: &Path) -> BoxFuture<'static, io::Result<()>>;
-    /// Keeps others from locking the directory until the answer is dropped or the process ends. Writes nothing.
-    /// `WouldBlock` where somebody else has it. To be given back by `close`.
+    /// Locks a directory exclusively until the returned guard is dropped or the process exits. Writes
+    /// nothing. Fails with `WouldBlock` if it is already locked. Pass the guard to `close` to release it.
     fn lock(&self, dir: &Path) -> BoxFuture<'static, io::Result<DirLock>>;
-    /// The names in a directory, sorted. `NotFound` where there is none.
+    /// Returns the names in a directory, sorted. Fails with `NotFound` if the directory does not exist.
     fn list(&self, dir: &Path) -> BoxFuture<'static, io::Result<Vec<String>>>;
-    /// A new, empty file (mode 0600) to write and read; one that exists is emptied.
+    /// Creates a file with mode 0600 for reading and writing. An existing file is truncated.
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
-    /// A file that exists, to write and read.
+    /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
-    /// Gives a file or a directory another name, in place of a file of that name.
+    /// Renames a file or directory, replacing any file at the destination.
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>>;
-    /// Removes a file, or a directory with all that is in it. Nothing to remove is no error.
+    /// Removes a file, or a directory and its contents. Succeeds if the path does not exist.
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>>;
-    /// Makes the names in a directory durable.
+    /// Syncs a directory, which makes its entries durable.
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>>;
-    /// Ends the use of this disk and of the files opened on it. Every call made before takes effect first, then the
-    /// lock is given back, then the answer comes. Every call made after this one fails and changes nothing. All of
-    /// that is so whether or not the answer is awaited.
+    /// Closes this disk and the files opened on it. All earlier calls take effect first, then the lock is
+    /// released, and then the future completes. Later calls fail without effect. This holds even if the
+    /// future is not awaited.
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()>;
-    /// Reads ranges of files that are no longer written, each given by path, offset and length. A result is shorter only
-    /// where its file ends. Calls may run in parallel, and keep no file open.
+    /// Reads ranges of files that are no longer written, each given by path, offset and length. A result is
+    /// short only at the end of its file. Calls may run in parallel, and keep no file open.
     fn read_ranges(
         &self,
         ranges: Vec<(PathBuf, u64, usize)>,
@@ -80,7 +80,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
         });
         Box::pin(futures_util::future::join_all(reads))
     }
-    /// Like `read_ranges`, but never queued behind its calls. It is for the values that apply is waiting for.
+    /// Like `read_ranges`, but never queued behind calls to it. Used for the values that apply is waiting
+    /// for.
     #[doc(hidden)]
     fn read_ranges_urgently(
         &self,
@@ -88,13 +89,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
         self.read_ranges(ranges)
     }
-    /// The same disk, except that reads bypass the page cache, and files from `open` cannot be written. `None` if there is no such way.
+    /// Returns the same disk, except that reads bypass the page cache and files from `open` cannot be
+    /// written. `None` if that is not supported.
     #[doc(hidden)]
     fn uncached(&self) -> Option<Arc<dyn Disk>> {
         None
     }
-    /// Binds a path to the directory that it leads to now. Once it leads elsewhere, this call fails, and so does every change or sync
-    /// below it.
+    /// Binds a path to the directory that it currently resolves to. Once it resolves to a different one, this
+    /// call fails, and so does every change or sync below the path.
     #[doc(hidden)]
     fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
@@ -104,7 +106,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn open_read_only(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         self.open(path)
     }
-    /// If the member in this data directory links to its WAL, finds its own one, and locks it. Writes nothing.
+    /// If the data directory links to a separate WAL, finds the WAL that belongs to it and locks it. Writes
+    /// nothing.
     #[doc(hidden)]
     fn find_wal(
         &self,
@@ -123,7 +126,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// A hash of the identities, lengths and change times of files and directories. `None` if one of them is unknown.
+    /// A hash of the identities, lengths and change times of files and directories. `None` if one of them is
+    /// unknown.
     #[doc(hidden)]
     fn stamp(&self, _paths: Vec<PathBuf>) -> BoxFuture<'static, Option<u64>> {
         Box::pin(std::future::ready(None))
@@ -138,31 +142,32 @@ pub trait Disk: Send + Sync + fmt::Debug {
 #[doc(hidden)]
 pub type LinkedWal = (PathBuf, DirLock);
 
-/// Finds the incarnation and the boot count in the contents of `member/meta`.
+/// Extracts the incarnation and the boot count from the contents of `member/meta`.
 #[doc(hidden)]
 pub type ReadIdentity = fn(&[u8]) -> Option<(detcd_engine::ids::Incarnation, u32)>;
 
 /// A sync that takes this long is logged, as in etcd.
 pub(crate) const SLOW_SYNC: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Keeps others from locking a directory while it is held.
+/// A guard that holds an exclusive lock on a directory.
 pub type DirLock = Box<dyn Any + Send + Sync>;
 
-/// What a call gets once its disk was closed.
+/// The error for calls on a closed disk.
 pub fn closed() -> io::Error {
     io::Error::other("the disk is closed because the member has stopped")
 }
 
-/// An open file. Calls take effect in the order in which they were made, whether or not their answers were awaited.
+/// An open file. Calls take effect in the order in which they are made, even if their futures are not
+/// awaited.
 pub trait File: Send + Sync + fmt::Debug {
-    /// Writes all of `bytes` at an offset, beyond the end if need be.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary.
     fn write_at(&self, offset: u64, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>>;
-    /// Reads up to `length` bytes; fewer only where the file ends.
+    /// Reads up to `length` bytes. Returns fewer only at the end of the file.
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>>;
-    /// Makes what was written, and the length, durable.
+    /// Makes the file's data and length durable.
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>>;
-    /// Writes `bytes` and syncs. If both succeed, it writes `trailer` behind them without a sync. Returns the results of the writes
-    /// and of the sync. Await it before the next call.
+    /// Writes `bytes` and syncs. If both succeed, writes `trailer` after them without a sync. Returns the
+    /// results of the writes and of the sync. Must be awaited before the next call.
     #[doc(hidden)]
     fn write_and_sync(
         &self,
@@ -180,46 +185,47 @@ pub trait File: Send + Sync + fmt::Debug {
             }
         })
     }
-    /// Writes zeros over a preallocated range that has never been written, so that a later sync there changes no file system metadata.
-    /// A hint: it may be ignored, and so are its errors.
+    /// Writes zeros over a preallocated range that has never been written, so that a later sync there changes
+    /// no file system metadata. This is only a hint, and errors are ignored.
     #[doc(hidden)]
     fn initialize(&self, _range: Range<u64>) {}
-    /// Gives an empty file this length, of zeros, and the space for it.
+    /// Extends an empty file to `length` zero bytes, and allocates disk space for them.
     fn preallocate(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
-    /// How long it is.
+    /// Returns the length of the file.
     fn length(&self) -> BoxFuture<'static, io::Result<u64>>;
-    /// It will not be read again before it is opened again: a cache need not keep what it holds. A hint, which may
-    /// be ignored.
+    /// Hints that the file will not be read again until it is reopened, so its cached pages can be evicted.
+    /// Implementations may ignore this.
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
 }
 
-/// What to do about a member whose files lost something that it needs: the end of every text that says so.
+/// The advice at the end of every error message about a member that has lost required data.
 pub const NEXT_STEP_OF_A_LOSS: &str = "the member cannot run without the data that it acknowledged: leave it \
      stopped; in a multi-member cluster, replace it with `detcd recover join --force`; in a single-member cluster, \
      restore a backup or a copy of the whole data directory, or try `detcd util salvage` (see docs/disaster-recovery.md#member-data-loss)";
 
-/// An operation on a file or directory that failed, with its name: what a log line needs.
+/// A failed file system operation, with the operation and path for error messages.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {operation} {}: {cause}", path.display())]
 pub struct DiskError {
-    /// The verb: "create", "write", "sync".
+    /// The operation as a verb, such as "create", "write" or "sync".
     pub operation: &'static str,
-    /// Of what.
+    /// The file or directory.
     pub path: PathBuf,
-    /// The system's answer.
+    /// The underlying I/O error.
     #[source]
     pub cause: io::Error,
 }
 
 impl DiskError {
-    /// Whether a read found wrong bytes or no file, as opposed to an I/O error that may pass.
+    /// Whether a read found corrupt data or a missing file, as opposed to an I/O error that may be transient.
     pub(crate) fn is_corruption(&self) -> bool {
         matches!(self.cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
     }
 
-    /// There was no room for it. Nothing is in doubt where a new file was to be made.
+    /// Whether the disk is full or the quota is exceeded. If that happens while creating a file, existing
+    /// data is unaffected.
     pub fn is_no_room(&self) -> bool {
         matches!(self.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
@@ -259,7 +265,7 @@ pub(crate) async fn read_around_errors(
 
 /// Adds operation and path to an `io::Error`.
 pub(crate) trait Context<T> {
-    /// As `DiskError`.
+    /// Converts the error to a `DiskError`.
     fn context(self, operation: &'static str, path: &Path) -> Result<T, DiskError>;
 }
 
@@ -269,7 +275,7 @@ impl<T> Context<T> for io::Result<T> {
     }
 }
 
-/// Reads a small file whole.
+/// Reads the entire contents of a small file.
 pub(crate) async fn read_all(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(path).await.context("open", path)?;
     let length = file.length().await.context("measure", path)?;
@@ -277,7 +283,7 @@ pub(crate) async fn read_all(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Di
     file.read_at(0, length).await.context("read", path)
 }
 
-/// Replaces a small file in one step: whoever looks, also after a crash, sees the old bytes or the new.
+/// Atomically replaces a small file. Readers see either the old or the new contents, even after a crash.
 pub(crate) async fn replace(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,7 +1,7 @@
 //! A disk for inspections. It reads another disk, and keeps every change in memory.
 //!
-//! Opening a member replays its WAL, which truncates, creates and removes files. On this disk the same code leaves the
-//! directory as it is, and works on a volume that is full or read-only.
+//! Opening a member replays its WAL, which truncates, creates and removes files. On this disk the same code
+//! leaves the directory as it is, and works on a volume that is full or read-only.
 
 use super::{DirLock, Disk, File, LinkedWal, ReadIdentity};
 use crate::clock::BoxFuture;
@@ -11,18 +11,19 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Directories cannot be renamed, and a change of a name takes effect only when its call is awaited.
+/// A copy-on-write overlay. Directories cannot be renamed, and changes to directory entries take effect only
+/// when their calls are awaited.
 #[derive(Clone, Debug)]
 pub struct Overlay {
     lower: Arc<dyn Disk>,
     names: Arc<Mutex<BTreeMap<PathBuf, Node>>>,
 }
 
-/// What a path leads to. Paths without one are the lower disk's.
+/// The target of a path. Paths without a node resolve to the lower disk.
 #[derive(Clone, Debug)]
 enum Node {
     Missing,
-    /// A new one, which hides whatever the lower disk has below it.
+    /// A new directory, which hides the lower disk's contents at this path.
     Directory,
     /// A file or a directory of the lower disk.
     Lower(PathBuf),
@@ -31,9 +32,9 @@ enum Node {
 
 #[derive(Debug, Default)]
 struct Changes {
-    /// The file of the lower disk that they apply to.
+    /// The file on the lower disk that the changes apply to.
     base: Option<PathBuf>,
-    /// With their offsets, oldest first.
+    /// The offset and data of each write, oldest first.
     writes: Vec<(u64, Vec<u8>)>,
     length: u64,
 }
@@ -53,7 +54,7 @@ fn done() -> BoxFuture<'static, io::Result<()>> {
 }
 
 impl Overlay {
-    /// Locks are taken on `lower`, and closing this disk closes that one.
+    /// Creates an overlay. Locks are taken on `lower`, and closing the overlay closes `lower`.
     pub fn on(lower: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(Overlay { lower, names: Arc::default() })
     }

@@ -1,6 +1,8 @@
-//! Notices that a path no longer leads to the directory that the member opened, as when a volume is mounted over it.
+//! Detects that a path no longer resolves to the directory that the member opened, for example because a
+//! volume was mounted over it.
 //!
-//! Open files stay in the hidden directory and new ones go to the visible one, so neither would be complete.
+//! Open files would stay in the hidden directory and new ones would be created in the visible one, so neither
+//! would be complete.
 
 use std::fs::{self, File};
 use std::io;
@@ -24,7 +26,7 @@ fn identity(found: fs::Metadata) -> (u64, u64) {
 pub(super) struct Pins(Arc<Mutex<Vec<Arc<Pin>>>>);
 
 impl Pins {
-    /// A later call for the same path only checks it.
+    /// Pins a directory. A later call for the same path only checks it.
     pub(super) fn add(&self, dir: &Path) -> io::Result<()> {
         self.check(dir)?;
         if self.nearest(dir).is_none_or(|pin| pin.dir != dir) {
@@ -39,7 +41,7 @@ impl Pins {
         Ok(())
     }
 
-    /// Checks only the nearest pin, so that a WAL on its own disk does not wait for the other one.
+    /// Checks only the nearest pin, so that a WAL on its own disk does not wait for the data disk.
     pub(super) fn check(&self, path: &Path) -> io::Result<()> {
         let Some(pin) = self.nearest(path) else { return Ok(()) };
         let cause = match fs::metadata(&pin.dir).map(identity) {
@@ -48,7 +50,7 @@ impl Pins {
             Err(error) if error.kind() == io::ErrorKind::NotFound => error.to_string(),
             Err(error) => return Err(error),
         };
-        // Callers take `NotFound` for a single lost file.
+        // Avoid `NotFound`, which callers interpret as a single lost file.
         Err(io::Error::other(format!(
             "{} is no longer the directory that this member opened: {cause}; check its volume (see \
              docs/disaster-recovery.md#volumes-and-disk-images)",

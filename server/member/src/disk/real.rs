@@ -1,13 +1,13 @@
-//! The operating system's file system. Each open file has its own thread: a member has only two or three files open,
-//! and the fsync of a large snapshot must not delay the WAL's. Value files are read by a small pool.
-//! All other operations share one thread, or two with `--wal-dir`.
+//! The operating system's file system. Each open file has its own thread: a member has only two or three
+//! files open, and the fsync of a large snapshot must not delay the WAL's. Value files are read by a small
+//! pool. All other operations share one thread, or two with `--wal-dir`.
 //!
-//! An operation is queued when it is called, so a write and the following sync cost one round trip to the thread. It
-//! runs even if nothing awaits it, and holds a reference to the disk until it completes. After the disk is closed, the
-//! last operation to complete releases the directory lock, on whichever thread it runs.
+//! An operation is queued when it is called, so a write and the following sync cost one round trip to the
+//! thread. It runs even if nothing awaits it, and holds a reference to the disk until it completes. After the
+//! disk is closed, the last operation to complete releases the directory lock, on whichever thread it runs.
 //!
-//! Syncs must go through the standard library. On macOS, `sync_data` and `sync_all` issue `F_FULLFSYNC`, whereas the
-//! `fsync` system call leaves the data in the drive's volatile cache.
+//! Syncs must go through the standard library. On macOS, `sync_data` and `sync_all` issue `F_FULLFSYNC`,
+//! whereas the `fsync` system call leaves the data in the drive's volatile cache.
 
 use super::held_dir::HeldDir;
 use super::pins::Pins;
@@ -28,23 +28,23 @@ use tokio::sync::oneshot;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A snapshot is brought to the disk in steps of so much: what the system holds back of a large file, the log's next sync
-/// may have to wait for.
+/// A snapshot is synced after every this many bytes, because the WAL's next sync may have to wait for the
+/// dirty pages of a large file.
 const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Errors after which a sparse file replaces a preallocated one: it also reads as zeros, and is only slower to write.
-/// Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On tmpfs, the profiler's
-/// signal interrupts every attempt.
+/// Errors after which a sparse file replaces a preallocated one: it also reads as zeros, and is only slower
+/// to write. Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On
+/// tmpfs, the profiler's signal interrupts every attempt.
 const CANNOT_PREALLOCATE: [Errno; 4] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INTR];
 
-/// Reads of value files that can wait for the disk at once, for clients and again for apply.
+/// The number of threads that read value files. Client reads and apply each have a pool of this size.
 const READ_THREADS: usize = 8;
 
-/// Each thread is started when it is first needed, with the number of its queued jobs.
+/// Lazily started threads, each with its number of queued jobs.
 type ReadPool = [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS];
 
-/// Shared by all operations that are queued or in flight. Dropping the last reference releases the directory lock, and then
-/// notifies `close`.
+/// Shared by all operations that are queued or in flight. Dropping the last reference releases the directory
+/// lock, and then notifies `close`.
 #[derive(Debug, Default)]
 struct InUse(OnceLock<(DirLock, oneshot::Sender<()>)>);
 
@@ -66,7 +66,7 @@ impl Usage {
     }
 }
 
-/// A thread that does one job after the other, and ends when nobody can give it another.
+/// A thread that runs jobs in order, and exits when all its handles are dropped.
 #[derive(Clone, Debug)]
 struct Worker {
     jobs: mpsc::Sender<Job>,
@@ -92,8 +92,8 @@ impl Worker {
             return Box::pin(std::future::ready(Err(closed())));
         };
         let (answer, answered) = oneshot::channel();
-        // Neither end can be gone while the other waits, unless a job panicked: then the answer below says so. A
-        // caller that stopped waiting does not want the answer.
+        // The worker can only be gone if a job panicked, which the future below reports. If the caller has
+        // stopped waiting, the result is discarded.
         let queued = self.jobs.send(Box::new(move || {
             let done = job();
             drop(share);
@@ -107,7 +107,7 @@ impl Worker {
     }
 }
 
-/// Files of the operating system.
+/// A `Disk` backed by the operating system's file system.
 #[derive(Debug)]
 pub struct RealDisk {
     directories: Worker,
@@ -116,9 +116,10 @@ pub struct RealDisk {
     urgent_readers: ReadPool,
     pins: Pins,
     metrics: Arc<DiskMetrics>,
-    /// Where the log of a new member is made; `None`: in its data directory.
+    /// The directory in which a new member's WAL is created. With `None`, it is inside the data directory.
     log_dir: Option<PathBuf>,
-    /// Not with `--unsafe-no-fsync`: what the machine has not written when it fails is lost then.
+    /// `false` with `--unsafe-no-fsync`, in which case a machine crash loses data that is still in the page
+    /// cache.
     syncs: bool,
     reading: Reading,
 }
@@ -133,10 +134,10 @@ struct Reading {
 const CACHED: Reading = Reading { prepare: |_| (), read_at };
 
 impl RealDisk {
-    /// Starts the thread for everything but open files. `metrics` are of all files.
+    /// Starts the thread that runs all operations except those on open files. `metrics` covers all files.
     ///
     /// # Errors
-    /// The system refuses another thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(metrics: Arc<DiskMetrics>) -> io::Result<RealDisk> {
         let directories = Worker::start("detcd-dirs", Usage::new())?;
         let (wal_directory, readers, urgent_readers) = Default::default();
@@ -153,20 +154,20 @@ impl RealDisk {
         })
     }
 
-    /// With the log of a new member in this directory.
+    /// Sets the directory in which a new member's WAL is created.
     #[must_use]
     pub fn with_log_dir(self, log_dir: Option<PathBuf>) -> RealDisk {
         RealDisk { log_dir, ..self }
     }
 
-    /// `--unsafe-no-fsync`: says that everything is durable, and leaves it to the system when to write it. A process may end at
-    /// any time all the same; a machine may not.
+    /// `--unsafe-no-fsync`: syncs succeed immediately, and the kernel decides when to write the data. This is
+    /// safe if the process crashes, but not if the machine does.
     #[must_use]
     pub fn without_syncs(self) -> RealDisk {
         RealDisk { syncs: false, ..self }
     }
 
-    /// A WAL on its own disk must not wait behind operations on the other one.
+    /// Selects the thread for `path`. A WAL on its own disk must not wait behind operations on the data disk.
     fn worker_for(&self, path: &Path) -> &Worker {
         if self.log_dir.is_none() || !path.ancestors().take(2).any(log_dir::is_of_a_log) {
             return &self.directories;
@@ -175,7 +176,7 @@ impl RealDisk {
         self.wal_directory.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()))
     }
 
-    /// Runs a job that may change something at `path`, unless that now leads to another directory.
+    /// Runs a job that may modify `path`. Fails if the pinned directory that contains it has been replaced.
     fn change<T: Send + 'static>(
         &self,
         path: &Path,
@@ -193,7 +194,7 @@ impl RealDisk {
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
         let least_busy = pool.iter().min_by_key(|(_, queued)| queued.load(Ordering::Relaxed));
         let (worker, queued) = least_busy.expect("there are readers");
-        // If the system refuses another thread, reads share the one that exists.
+        // If the thread cannot be spawned, fall back to the directory thread.
         let start = || Worker::start("detcd-values", self.directories.usage.clone());
         let worker = worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()));
         let (queued, count, reading) = (Arc::clone(queued), ranges.len(), self.reading);
@@ -217,7 +218,7 @@ impl RealDisk {
         self.change(path, move |path| {
             let file = options.open(&path)?;
             (reading.prepare)(&file);
-            // A file may be renamed while it is open.
+            // Keep only the directory, because a file may be renamed while it is open.
             let dir = path.parent().unwrap_or(&path).into();
             let worker = Worker::start("detcd-file", usage)?;
             let unsynced_bytes = AtomicU64::new(0);
@@ -256,7 +257,8 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
-        // Here and not in `create_dir`, because earlier releases have created directories too.
+        // Done here instead of in `create_dir`, because the directory may have been created by an earlier
+        // release.
         let dir = super::durable::parent(path).to_owned();
         drop(self.change(path, move |_| {
             super::in_place::request(&dir);
@@ -315,7 +317,7 @@ impl Disk for RealDisk {
     #[cfg(target_os = "linux")]
     fn uncached(&self) -> Option<Arc<dyn Disk>> {
         let (readers, urgent_readers) = Default::default();
-        // It shares the threads that keep operations on directories in order.
+        // Share the directory threads, so that directory operations stay in order.
         let wal_directory = OnceLock::from(self.worker_for(Path::new("member/wal")).clone());
         Some(Arc::new(RealDisk {
             directories: self.directories.clone(),
@@ -384,7 +386,7 @@ impl Disk for RealDisk {
     }
 
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
-        // Closed before: there is nothing left to wait for.
+        // The disk is already closed, so there is nothing to wait for.
         let Some(last_use) = self.directories.usage.end() else {
             drop(lock);
             return Box::pin(std::future::ready(()));
@@ -393,13 +395,13 @@ impl Disk for RealDisk {
         last_use.0.set((lock, tell)).expect("a disk is closed once: what is taken here is taken once");
         drop(last_use);
         Box::pin(async move {
-            // Told by being dropped.
+            // The sender signals completion by being dropped.
             let _ = told.await;
         })
     }
 }
 
-/// Consecutive ranges of one file share a descriptor.
+/// Reads the ranges. Consecutive ranges of one file share a descriptor.
 fn read_ranges(ranges: &[(PathBuf, u64, usize)], reading: Reading) -> Vec<io::Result<Vec<u8>>> {
     let mut results = Vec::with_capacity(ranges.len());
     for ranges in ranges.chunk_by(|one, next| one.0 == next.0) {
@@ -432,7 +434,7 @@ struct RealFile {
     worker: Worker,
 }
 
-/// What the jobs of one file share.
+/// The state that the jobs of one file share.
 #[derive(Debug)]
 struct OpenFile {
     file: fs::File,
@@ -442,7 +444,7 @@ struct OpenFile {
     metrics: Arc<DiskMetrics>,
     syncs: bool,
     reading: Reading,
-    /// Written since the last sync that a write made.
+    /// The bytes written since `write_at` last synced the file.
     unsynced_bytes: AtomicU64,
 }
 
@@ -471,7 +473,7 @@ impl OpenFile {
         if took >= SLOW_SYNC {
             tracing::warn!(?took, expected_duration = ?SLOW_SYNC, path = %self.dir.display(), "slow fdatasync");
         }
-        // Nothing may be acknowledged that the next start would not find.
+        // Fail if the directory was replaced, because the next start would not find the acknowledged data.
         self.pins.check(&self.dir)
     }
 }
@@ -499,7 +501,7 @@ impl File for RealFile {
         self.run(OpenFile::sync_data)
     }
 
-    /// One job, because waking the thread costs more than a write to the page cache.
+    /// Runs as one job, because waking the thread costs more than a write to the page cache.
     fn write_and_sync(
         &self,
         offset: u64,
@@ -527,7 +529,8 @@ impl File for RealFile {
         })
     }
 
-    /// One page at a time, because Linux would cache a larger write in a large folio, and dirty all of it for each later record.
+    /// Writes one page at a time, because Linux would cache a larger write in a large folio, and dirty all of
+    /// it for each later record.
     fn initialize(&self, range: Range<u64>) {
         const PAGE: [u8; 4096] = [0; 4096];
         if self.open.syncs {
@@ -544,7 +547,8 @@ impl File for RealFile {
         self.run(|open| Ok(open.file.metadata()?.len()))
     }
 
-    /// Linux reads ahead into folios of up to a megabyte, and a later write of one byte dirties a whole folio.
+    /// Linux reads ahead into folios of up to a megabyte, and a later write of one byte dirties a whole
+    /// folio.
     #[cfg(target_os = "linux")]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
         self.run(|open| Ok(rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)?))

@@ -10,7 +10,8 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 /// How long a request waits for this member to apply the entry in which another member issued its token.
 pub(super) const TOKEN_WAIT_MS: u64 = 5_000;
-/// That entry normally arrives within this time, which saves asking the leader.
+/// The time after which a linearizable read is sent. The entry normally arrives sooner, which saves a round
+/// trip to the leader.
 const TOKEN_READ_AFTER_MS: u64 = 100;
 /// The longest interval between two checks for that entry.
 pub(super) const TOKEN_LOOK_MS_MAX: u64 = 64;
@@ -19,35 +20,37 @@ impl MemberHandle {
     /// Authenticates a client. It waits for a token that another member has just issued.
     ///
     /// # Errors
-    /// The token is invalid.
+    /// Fails if the token is invalid.
     pub(crate) async fn caller(&self, proof: &Proof) -> Result<Caller, RequestError> {
         self.heard_of(proof).await;
-        // Before the token is looked up: see `callers`.
+        // Read the status before looking up the token (see `callers`).
         let status = self.status.borrow().clone();
         self.callers.caller(proof, &status)
     }
 
-    /// Calls `heard_of` with this handle's credentials.
+    /// Waits until this member has applied the entry that issued this handle's token, like `heard_of`.
     pub(crate) async fn heard_of_caller(&self) {
         self.heard_of(&self.proof).await;
     }
 
-    /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token, or knows that there is none.
+    /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token, or has
+    /// established that there is no such entry.
     async fn heard_of(&self, proof: &Proof) {
         let Some(index) = self.callers.index_of(proof) else { return };
         let is_needed = |status: &Status| status.auth_enabled && status.applied < index;
         if !is_needed(&self.status.borrow()) {
             return;
         }
-        // This polls because tokio wakes the waiters of a `watch` in random order, which would break the simulator's
-        // determinism. The interval grows, so that a forged token costs little.
+        // This polls because tokio wakes the waiters of a `watch` in random order, which would break the
+        // simulator's determinism. The interval grows, so that a forged token costs little.
         let (began, mut look_ms, mut read) = (self.clock.now(), 1, None);
         while is_needed(&self.status.borrow())
             && self.clock.now() < began.plus_ms(TOKEN_WAIT_MS)
             && self.status.has_changed().is_ok()
         {
-            // A token is committed before its client gets it. One that is still unknown after a linearizable read is from
-            // another history, such as the cluster before a restore, and its client must be told to log in again.
+            // A token is committed before its client gets it. One that is still unknown after a linearizable
+            // read is from another history, such as the cluster before a restore, and its client must log in
+            // again.
             match read.as_mut().map(oneshot::Receiver::try_recv) {
                 Some(Ok(Answer::Done(Ok(_)))) => return,
                 Some(Err(TryRecvError::Empty)) => {}

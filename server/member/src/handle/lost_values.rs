@@ -1,7 +1,7 @@
 //! Rejects the writes that a damaged member could not apply.
 //!
-//! A write that is in the log cannot be skipped. If it reads a value that no member has, it blocks all later writes until
-//! the directory is salvaged. If it returns one, it is applied and its response is lost.
+//! A write that is in the log cannot be skipped. If it reads a value that no member has, it blocks all later
+//! writes until the directory is salvaged. If it returns one, it is applied and its response is lost.
 
 use super::MemberHandle;
 use crate::admission::write_bytes;
@@ -12,7 +12,8 @@ use detcd_engine::request::{Caller, Request, RequestError};
 use detcd_engine::storage::uses_by_request;
 
 impl MemberHandle {
-    /// Fails if apply is blocked, or if the request may read a value that is known to be unreadable and still is.
+    /// Fails if apply is blocked, or if the request may read a value that is known to be unreadable and still
+    /// is.
     pub(super) async fn reject_doomed_write(
         &self,
         proof: &Proof,

@@ -1,4 +1,4 @@
-//! What callers do beside a main loop that is this test.
+//! Tests `MemberHandle`, with the test acting as the main loop.
 
 use super::authentication::{TOKEN_LOOK_MS_MAX, TOKEN_WAIT_MS};
 use super::*;
@@ -14,7 +14,7 @@ use detcd_engine::state::TokenChange;
 use detcd_engine::watch::{DRAINED_BYTES_DUE, EventRange, WatchInput, WatchResponse};
 use futures_util::FutureExt;
 
-/// What a main loop has.
+/// The main loop's ends of the channels.
 struct MainLoop {
     requests: mpsc::Receiver<RequestCall>,
     watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
@@ -59,14 +59,14 @@ fn range() -> Request {
     Request::Range(RangeRequest::of(KeyRange::One(Bytes::from_static(b"k"))))
 }
 
-/// The main loop looks for those who left, through all that wait: not each time that one was answered.
+/// Finding abandoned requests scans all waiting clients, so a completed request must not trigger it.
 #[tokio::test]
-async fn only_who_leaves_without_an_answer_is_looked_for() {
+async fn only_cancelled_request_sets_abandoned_flag() {
     let (member, mut main_loop) = member(Status::default());
     let answers = async {
         let call = main_loop.requests.recv().await.expect("a request");
         let reply = Reply { revision: 5, term: 2, response: Response::LeaseLeases(Vec::new()) };
-        call.client.send(Answer::Done(Ok(reply))).expect("somebody waits");
+        call.client.send(Answer::Done(Ok(reply))).expect("the client is waiting");
     };
     let (answer, ()) = tokio::join!(member.request(range(), true), answers);
     assert_eq!(answer.map(|reply| reply.revision), Ok(5));
@@ -76,9 +76,9 @@ async fn only_who_leaves_without_an_answer_is_looked_for() {
     assert!(main_loop.requests.recv().await.expect("a request").client.is_closed());
 }
 
-/// Before it took the request, while it has it, and after it has ended.
+/// Covers requests that are queued, in progress, and sent after the member has stopped.
 #[tokio::test]
-async fn whoever_asks_a_member_that_stops_is_told_so() {
+async fn requests_to_stopping_member_fail_with_stopped() {
     let (member, mut main_loop) = member(Status::default());
     let stops = async {
         drop(main_loop.requests.recv().await);
@@ -96,13 +96,13 @@ async fn whoever_asks_a_member_that_stops_is_told_so() {
     assert_eq!(member.open_watch(false).recv().await, None);
 }
 
-/// With a token that another member issued, in the entry at index 6.
+/// Returns a handle with a token that another member issued in the entry at index 6.
 fn on_behalf_of_alice(member: &MemberHandle) -> MemberHandle {
     member.on_behalf_of(Proof::Token(Secret::new("abc.6")))
 }
 
 #[tokio::test]
-async fn a_token_is_good_as_soon_as_its_member_has_heard_of_it() {
+async fn token_is_accepted_once_its_entry_is_applied() {
     let before = Status { auth_enabled: true, applied: 5, ..Status::default() };
     let (member, main_loop) = member(before.clone());
     let asker = on_behalf_of_alice(&member);
@@ -124,7 +124,7 @@ async fn a_token_is_good_as_soon_as_its_member_has_heard_of_it() {
 }
 
 #[tokio::test]
-async fn a_token_that_somebody_made_up_is_not_waited_for_for_ever() {
+async fn wait_for_forged_token_times_out() {
     let (member, main_loop) = member(Status { auth_enabled: true, applied: 5, ..Status::default() });
     let asker = on_behalf_of_alice(&member);
     let answer = in_time(asker.request(range(), true)).await;
@@ -132,8 +132,8 @@ async fn a_token_that_somebody_made_up_is_not_waited_for_for_ever() {
     let waited_ms = main_loop.clock.now().as_ms();
     assert!((TOKEN_WAIT_MS..=TOKEN_WAIT_MS + TOKEN_LOOK_MS_MAX).contains(&waited_ms), "{waited_ms}");
     let looks = main_loop.clock.sleeps();
-    assert!(looks < 100, "{looks} looks cost more than the call");
-    // While nobody needs a token, and where nothing will be heard any more, it is not waited for.
+    assert!(looks < 100, "polled too often: {looks}");
+    // There is no wait if auth is disabled or the member has stopped.
     main_loop.status.send_replace(Status::default());
     assert_eq!(asker.caller(&asker.proof).await, Ok(Caller::Anonymous));
     main_loop.status.send_replace(Status { auth_enabled: true, ..Status::default() });
@@ -144,7 +144,7 @@ async fn a_token_that_somebody_made_up_is_not_waited_for_for_ever() {
 }
 
 #[tokio::test]
-async fn a_token_of_another_history_is_rejected_after_one_successful_read() {
+async fn token_from_other_history_is_rejected_after_one_read() {
     let (member, mut main_loop) = member(Status { auth_enabled: true, applied: 5, ..Status::default() });
     let client = on_behalf_of_alice(&member);
     let engine = async {
@@ -160,14 +160,14 @@ async fn a_token_of_another_history_is_rejected_after_one_successful_read() {
     assert!(main_loop.clock.now().as_ms() < 1000);
 }
 
-/// The engine gives a stream room for so much, and hears of all that was taken, though not each time.
+/// The engine limits the bytes queued for a stream, so all received bytes must be reported to it, in batches.
 #[tokio::test]
-async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
+async fn watch_stream_reports_drained_bytes_and_close() {
     let (member, mut main_loop) = member(Status::default());
     let mut stream = member.open_watch(true);
     let Some((_, WatchCall::Open { require_leader: true, responses })) = main_loop.watches.recv().await
     else {
-        panic!("a stream begins by saying so")
+        panic!("expected `WatchCall::Open`")
     };
     let events =
         EncodedEvents::new(EventRange { batch: 0, first: 0, end: 2 }, &[vec![Bytes::new(); 2].into()]);
@@ -192,7 +192,7 @@ async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
 }
 
 #[tokio::test]
-async fn a_write_that_a_member_cannot_receive_is_rejected_until_it_is_upgraded() {
+async fn write_above_peer_frame_limit_is_rejected_until_upgrade() {
     let (member, _main_loop) = member(Status::default());
     let put = |size_bytes| {
         let put = crate::pb::PutRequest {

@@ -20,17 +20,18 @@ use tokio::sync::{mpsc, watch};
 #[derive(Debug)]
 pub(crate) struct QueuedResponse {
     pub(crate) response: WatchResponse<QueuedEvents>,
-    /// As the engine counts it. That is 0 for large events until they are measured.
+    /// The size as the engine counts it, which is 0 for large events until they are measured.
     pub(crate) size_bytes: usize,
-    /// Set if each revision gets a response of its own: the revisions of a batch's events, and the position of the next event.
+    /// Set if each revision gets a response of its own: the revisions of a batch's events, and the position
+    /// of the next event.
     ///
-    /// etcd does that for a watcher that keeps up, and clients rely on it. The stream does it here, so that the main loop
-    /// queues one response per turn.
+    /// etcd does that for a watcher that keeps up, and clients rely on it. The stream does it here, so that
+    /// the main loop queues one response per turn.
     pub(crate) revisions: Option<(Arc<[i64]>, usize)>,
 }
 
 impl QueuedResponse {
-    /// Removes the first revision, unless it is the only one. The events must be ready.
+    /// Splits off the events of the first revision, unless it is the only one. The events must be ready.
     fn split_first_revision(&mut self) -> Option<WatchResponse<QueuedEvents>> {
         let (revisions, next) = self.revisions.as_mut()?;
         let WatchResponse::Events { id, revision: last, events: QueuedEvents::Ready(events), .. } =
@@ -51,24 +52,25 @@ impl QueuedResponse {
 pub(crate) enum WatchCall {
     /// The stream was opened.
     Open { require_leader: bool, responses: mpsc::UnboundedSender<Box<QueuedResponse>> },
-    /// It creates a watcher.
+    /// Creates a watcher.
     Create { caller: Result<Caller, RequestError>, create: WatchCreate, origin: Origin },
-    /// It was dropped, after asking for this many watchers.
+    /// The stream was dropped, after requesting this many watchers.
     Close { watchers: usize },
     /// Any other input.
     Input(WatchInput),
 }
 
-/// One watch stream: inputs go in at once, responses come out in order. Dropping it closes the stream.
+/// A watch stream. Sending an input never blocks, and responses arrive in order. Dropping it closes the
+/// stream.
 #[derive(Debug)]
 pub struct WatchStream {
     id: StreamId,
     watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
-    /// Bounded by the room that the engine gives a stream. Boxed, because the channel allocates 32 slots at a time.
+    /// Bounded by the engine's per-stream limit. Boxed, because the channel allocates 32 slots at a time.
     responses: mpsc::UnboundedReceiver<Box<QueuedResponse>>,
     /// The next response, while its events are being loaded. Later responses wait behind it.
     front: Option<QueuedResponse>,
-    /// Received by the client, and not yet reported to the engine.
+    /// The bytes that the client has received, but that are not yet reported to the engine.
     drained_bytes: usize,
     creates: AtomicUsize,
     metrics: Arc<RequestMetrics>,
@@ -90,7 +92,7 @@ impl WatchStream {
         self.call(match input {
             WatchInput::Create(create) => {
                 self.creates.fetch_add(1, Ordering::Relaxed);
-                // Before the token is looked up: see `callers`.
+                // Read the status before looking up the token (see `callers`).
                 let status = self.status.borrow().clone();
                 let caller = self.callers.caller(&self.proof, &status);
                 WatchCall::Create { caller, create, origin: self.origin }
@@ -101,8 +103,8 @@ impl WatchStream {
 
     /// The next response, or `None` when the member stops or cannot read an event.
     ///
-    /// The room that this frees is reported to the engine in batches: with many streams, waking the main loop for each
-    /// response would cost more than the event.
+    /// The freed queue space is reported to the engine in batches: with many streams, waking the main loop
+    /// for each response would cost more than the event.
     pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
         self.prepare_front().await.ok()?;
         if let Some(QueuedResponse { response, .. }) = &mut self.front
@@ -139,7 +141,7 @@ impl WatchStream {
             &mut self.front
             && let QueuedEvents::Lazy { events: lazy, .. } = events
         {
-            // A clone, so that this function can be cancelled and called again.
+            // Await a clone, so that this function can be cancelled and called again.
             let prepared = unless_stopped(&self.watches, lazy.clone()).await?;
             if let Events::Large(large) = &prepared {
                 *size_bytes = large.size_bytes;
@@ -180,12 +182,12 @@ impl WatchStream {
     }
 
     fn call(&self, call: WatchCall) {
-        // A member that stops closes the stream from its side.
+        // Ignore errors, because a member that stops closes the stream from its side.
         drop(self.watches.send((self.id, call)));
     }
 }
 
-/// The disk of a member that has stopped may never respond.
+/// Awaits `load` unless the member stops first, because the disk of a stopped member may never respond.
 async fn unless_stopped<T>(
     watches: &mpsc::UnboundedSender<(StreamId, WatchCall)>,
     load: impl Future<Output = Result<T, ReadError>>,

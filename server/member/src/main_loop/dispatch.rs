@@ -1,8 +1,8 @@
-//! Carries out the engine's output. Nothing here waits: work is queued for the log task, the transport, client tasks or
-//! background tasks.
+//! Carries out the engine's output. Nothing here waits: work is queued for the log task, the transport,
+//! client tasks or background tasks.
 //!
-//! Errors from `send` are ignored. A client may have left, and a task of the member is gone only when the member is
-//! stopping, in which case that task has reported the cause.
+//! Errors from `send` are ignored. A client may have disconnected, and a task of the member is gone only when
+//! the member is stopping, in which case that task has reported the cause.
 
 use super::MainLoop;
 use super::watch_output::{NewRevisions, WatchOutput};
@@ -31,15 +31,16 @@ impl MainLoop {
             observer.turn(now, &output.effects, &status);
         }
         self.outlets.logs.note(now, &output, &status, &self.outlets.metrics);
-        // Before the status: a client that waits for its token looks it up as soon as the status shows the entry.
+        // This must precede the status, because a client that waits for its token looks it up as soon as the
+        // status shows the entry.
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
-        // Before the replies: a client that has its reply must not read an older status.
+        // This must precede the replies, so that a client that has its reply cannot read an older status.
         self.publish_health(output.health);
         self.record_evidence(&output);
         self.publish_gate();
         self.publish(status, output.is_on_standby);
         self.outlets.publisher.set(self.engine.read_state());
-        // Before the checkpoint, whose task removes the WAL segments that are not retained.
+        // This must precede the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);
         if let Some(garbage) = output.garbage {
@@ -131,13 +132,13 @@ impl MainLoop {
             installed: _,
             applied: _,
         } = effects;
-        // I18: the log task names a snapshot's file before it writes the record in `persist`.
+        // I18: the log task must rename a snapshot's file before it writes the record in `persist`.
         self.settle_snapshots(received);
         if let Some(persist) = persist {
             drop(self.outlets.log.send(LogJob::Persist(persist)));
         }
         send.into_iter().for_each(|message| self.outlets.transport.send(message));
-        // After the messages, the last of which may tell a member that it was removed.
+        // This must follow the messages, because the last one may notify a member of its removal.
         if let Some(members) = members {
             self.outlets.addresses.set_members(&members);
             self.outlets.transport.set_members(&members);
@@ -174,7 +175,8 @@ impl MainLoop {
         self.set_wake_at(wake_at);
     }
 
-    /// I30: a client can use its response at once, on another thread. The simulator's turns are atomic, so only this shows it.
+    /// Checks I30: a client can use its response at once, on another thread. The simulator's turns are
+    /// atomic, so only this assertion can detect a violation.
     fn assert_published(&self) {
         let applied = self.engine.state().applied().0;
         assert!(!self.outlets.publisher.is_behind(applied), "responses leave ahead of the read state");
@@ -192,7 +194,7 @@ impl MainLoop {
         }
     }
 
-    /// Answers a client, whose task loads those of the returned values that are not in memory.
+    /// Sends a reply to a client. The client's task loads any returned values that are not in memory.
     fn reply(&mut self, id: RequestId, reply: Result<Reply, RequestError>) {
         let values = self.engine.state().values();
         let answer = match reply.map(|reply| MaybeLoaded::of_reply(reply, &self.outlets.store, values)) {
@@ -221,7 +223,7 @@ impl MainLoop {
         let is_large = |(batch, users)| LargeEvents::is_large(batch, share_bytes, users);
         let are_large: Vec<bool> = batches.iter().zip(users).map(is_large).collect();
         let size_bytes = |response: &WatchResponse<_>| match response {
-            // It is measured on a reader thread.
+            // A large batch is measured on a reader thread.
             WatchResponse::Events { events: EventRange { batch, .. }, .. } if are_large[*batch] => 0,
             _ => response.size_bytes(&batches),
         };

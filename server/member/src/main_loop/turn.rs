@@ -10,19 +10,20 @@ use detcd_engine::time::Time;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
-/// The most that a turn takes from one queue: enough to share a sync widely, but not to delay a heartbeat.
+/// The maximum number of inputs that a turn takes from one queue. It is large enough to amortize an fsync,
+/// and small enough not to delay a heartbeat.
 const TURN_INPUTS: usize = 1024;
 
 /// The receiving ends of the main loop's queues.
 #[derive(Debug)]
 pub(crate) struct Inboxes {
-    /// From the log task, background tasks and the transport. Each sender's events stay in order.
+    /// Events from the log task, background tasks and the transport. Each sender's events stay in order.
     pub(crate) events: mpsc::UnboundedReceiver<Event>,
     pub(crate) peers: mpsc::Receiver<Delivered>,
     pub(crate) watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
     pub(crate) requests: mpsc::Receiver<RequestCall>,
     pub(crate) queries: mpsc::Receiver<Query>,
-    /// Ends the loop when it is sent or dropped.
+    /// Stops the loop when the sender sends or is dropped.
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
@@ -36,7 +37,8 @@ pub(super) struct Turn {
     pub(super) queries: Vec<Query>,
     /// The previous turn left work, so this one does not wait for a timer.
     pub(super) is_continuation: bool,
-    /// A timer that has not fired, and its deadline. Most turns keep the deadline, and a new timer is expensive.
+    /// The pending timer and its deadline. It is reused, because most turns keep the deadline and creating a
+    /// timer is expensive.
     timer: Option<(Time, BoxFuture<'static, ()>)>,
 }
 
@@ -80,7 +82,8 @@ impl Inboxes {
         }
         fill(&mut turn.events, || events.try_recv().ok());
         fill(&mut turn.peers, || peers.try_recv().ok());
-        // A lost connection closes all its streams at once, and each of their watchers costs as much as an input.
+        // A lost connection closes all its streams at once, and each of their watchers costs as much as an
+        // input.
         let mut closed = 0;
         fill(&mut turn.watches, || {
             let call = (closed < TURN_INPUTS).then(|| watches.try_recv().ok())??;
@@ -94,7 +97,7 @@ impl Inboxes {
         true
     }
 
-    /// What this turn took, plus what is still queued.
+    /// Returns the number of inputs in this turn plus those that are still queued.
     pub(super) fn lengths(&self, turn: &Turn) -> QueueLengths {
         let Inboxes { events, peers, watches, requests, .. } = self;
         QueueLengths {
@@ -133,16 +136,16 @@ mod tests {
 
     impl Outside {
         fn send(&self, inputs: usize, watches: usize, requests: usize) {
-            (0..inputs).for_each(|_| self.inputs.send(Input::Wake.into()).expect("somebody listens"));
+            (0..inputs).for_each(|_| self.inputs.send(Input::Wake.into()).expect("the receiver is open"));
             for _ in 0..watches {
                 let call = WatchCall::Input(WatchInput::Progress);
-                self.watches.send((StreamId(1), call)).expect("somebody listens");
+                self.watches.send((StreamId(1), call)).expect("the receiver is open");
             }
             for _ in 0..requests {
                 let (request, client) = (Request::MemberList { linearizable: true }, oneshot::channel().0);
                 let (require_leader, caller, origin) = (false, Caller::Anonymous, Origin::Application);
                 let call = RequestCall { request, require_leader, caller, origin, client };
-                self.requests.try_send(call).expect("there is room");
+                self.requests.try_send(call).expect("the queue has capacity");
             }
         }
     }
@@ -165,20 +168,20 @@ mod tests {
     const LATER: Time = Time::from_ms(1_000_000);
 
     #[tokio::test]
-    async fn a_turn_takes_what_has_come_up_to_a_bound() {
+    async fn turn_takes_queued_inputs_up_to_limit() {
         let ((mut inboxes, outside), clock) = (inboxes(), Hasty::default());
         let mut turn = Turn::default();
         outside.send(1, 20, 300);
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!(turn.len(), 321);
-        // More has come since.
+        // More inputs arrive after the turn was filled.
         outside.send(4000, 50_000, 6000);
         let QueueLengths { done, messages, watches, requests } = inboxes.lengths(&turn);
         assert_eq!((done, messages, watches, requests), (4001, 0, 50_020, 6300));
         let mut turn = Turn::default();
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!((turn.events.len(), turn.watches.len(), turn.requests.len()), (1024, 1024, 1024));
-        assert_eq!(clock.sleeps(), 0, "there was something to do each time");
+        assert_eq!(clock.sleeps(), 0, "inputs were always pending");
     }
 
     #[tokio::test]
@@ -188,14 +191,14 @@ mod tests {
             outside
                 .watches
                 .send((StreamId(1), WatchCall::Close { watchers: 600 }))
-                .expect("somebody listens");
+                .expect("the receiver is open");
         }
         assert!(inboxes.wait(&mut turn, &Hasty::default(), LATER).await);
         assert_eq!(turn.watches.len(), 2);
     }
 
     #[tokio::test]
-    async fn where_nothing_comes_a_turn_begins_at_its_time() {
+    async fn idle_turn_starts_at_wake_time() {
         let ((mut inboxes, _outside), clock) = (inboxes(), Hasty::default());
         let mut turn = Turn::default();
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
@@ -203,15 +206,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_continuation_waits_for_no_timer() {
+    async fn continuation_does_not_wait_for_timer() {
         let (mut inboxes, _outside) = inboxes();
         let mut turn = Turn { is_continuation: true, ..Turn::default() };
         assert!(in_time(inboxes.wait(&mut turn, &RealClock::start(), LATER)).await);
     }
 
-    /// However much comes in; and where the member was dropped.
+    /// This holds even if inputs are pending, or if the member was dropped instead of stopped.
     #[tokio::test]
-    async fn a_member_that_stops_takes_no_other_turn() {
+    async fn stop_signal_prevents_further_turns() {
         for (inputs, is_told) in [(0, true), (5, true), (5, false)] {
             let (mut inboxes, outside) = inboxes();
             outside.send(inputs, 0, 0);

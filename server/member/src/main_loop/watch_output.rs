@@ -1,8 +1,8 @@
 //! Encodes the events of a turn once for all watchers.
 //!
-//! A small batch whose values are in memory is encoded at once, unless it has many events for few watchers. Otherwise it is loaded and encoded one response at a
-//! time, by the first stream that needs the response. A large batch is only measured that way, and each stream encodes it
-//! as its client reads.
+//! A small batch whose values are in memory is encoded at once, unless it has many events for few watchers.
+//! Otherwise it is loaded and encoded one response at a time, by the first stream that needs the response. A
+//! large batch is only measured that way, and each stream encodes it as its client reads.
 
 use crate::encoded_events::EncodedEvents;
 use crate::readers::{Readers, run_on};
@@ -16,10 +16,10 @@ use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A turn with at most this many responses leaves the encoding of its longer batches to the streams' threads. With more,
-/// responses that overlap would encode the same events many times.
+/// A turn with at most this many responses leaves the encoding of its longer batches to the streams' threads.
+/// With more, responses that overlap would encode the same events many times.
 const FEW_RESPONSES: usize = 8;
-/// Fewer events take less time to encode than to hand over.
+/// Shorter batches take less time to encode than to hand to another thread.
 const LONG_BATCH_EVENTS: usize = 4;
 
 type Encode = fn(&EventBatch) -> Arc<[Bytes]>;
@@ -33,14 +33,14 @@ enum Batch {
 /// The batches of one turn.
 pub(super) struct WatchOutput<'a> {
     batches: Vec<Batch>,
-    /// By batch, first and end.
+    /// Keyed by the `batch`, `first` and `end` of an `EventRange`.
     lazy: BTreeMap<(usize, usize, usize), LazyEvents>,
     encode: Encode,
     readers: &'a Arc<dyn Readers>,
 }
 
 impl<'a> WatchOutput<'a> {
-    /// Each batch comes with `LargeEvents::is_large`.
+    /// Each batch is paired with the result of `LargeEvents::is_large`.
     pub(super) fn new(
         batches: impl Iterator<Item = (EventBatch, bool)>,
         responses: usize,
@@ -115,7 +115,8 @@ impl<'a> NewRevisions<'a> {
         NewRevisions { earlier_revision, batches, revisions: BTreeMap::new() }
     }
 
-    /// Gives such a response the header of its last event, as etcd does, and returns `QueuedResponse::revisions`.
+    /// If `response` is for a watcher that keeps up, sets its revision to that of its last event, as etcd
+    /// does, and returns the value for `QueuedResponse::revisions`.
     pub(super) fn separate(
         &mut self,
         response: &mut WatchResponse<EventRange>,

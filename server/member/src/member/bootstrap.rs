@@ -1,4 +1,5 @@
-//! Gathers the evidence for the [start](detcd_engine::cluster::start) of a member that has no directory to resume from.
+//! Gathers the information that decides how a member [starts](detcd_engine::cluster::start) if it has no data
+//! directory to resume from.
 
 use super::Deps;
 use crate::disk::Disk;
@@ -11,17 +12,18 @@ use detcd_engine::probe;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::path::{Path, PathBuf};
 
-/// Between two checks of the directory, and between two requests to a peer.
+/// The interval between checks of the directory, and between requests to a peer.
 const RETRY_MS: u64 = 1000;
 
-/// A member that looks for its place in a cluster. It writes nothing, so it can be interrupted at any time.
+/// Determines the cluster and ID of a member without data. It writes nothing, so it can be interrupted at any
+/// time.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     pub flags: Flags,
     /// The other members of `--initial-cluster`. Only their URLs are known.
     pub peers: Vec<Member>,
     pub data_dir: PathBuf,
-    /// Of the members.
+    /// The request timeout of the members.
     pub request_timeout_ms: u64,
     /// Random, and new for each process.
     pub nonce: u64,
@@ -32,13 +34,14 @@ pub struct Bootstrap {
 pub struct Place {
     pub cluster: InitialCluster,
     pub me: MemberId,
-    /// Whether it begins with a new cluster's first state, and not with the leader's.
+    /// Whether the member starts from a new cluster's initial state instead of the leader's snapshot.
     pub is_founder: bool,
-    /// Whether it has applied for the ID.
+    /// Whether the cluster granted the ID in response to a rejoin request.
     pub is_granted: bool,
 }
 
-/// Looks at a directory without locking it. `None` if it has a member's files, which only opening them can judge.
+/// Inspects a directory without locking it. Returns `None` if it contains a member's files, which must be
+/// opened to decide.
 pub async fn examine(disk: &dyn Disk, dir: &Path) -> Result<Option<Directory<'static>>, DataDirError> {
     Ok(match DataDir::is_removed(disk, dir).await? {
         None => Some(Directory::Empty),
@@ -48,9 +51,11 @@ pub async fn examine(disk: &dyn Disk, dir: &Path) -> Result<Option<Directory<'st
 }
 
 impl Bootstrap {
-    /// Waits for as long as it takes. `None` if the directory has changed meanwhile, as when its volume is mounted late.
+    /// Determines the member's place, without a timeout. Returns `None` if the directory changes in the
+    /// meantime, for example because its volume is mounted late.
     ///
-    /// `ask` requests a peer's member list. `announce` tells other founders that this member has no data, while it is polled.
+    /// `ask` requests a peer's member list. While `announce` is polled, it reports to other founders that
+    /// this member has no data.
     pub async fn find_place<F: Future<Output = Peer>>(
         &self,
         directory: Directory<'static>,
@@ -92,7 +97,8 @@ impl Bootstrap {
         }
     }
 
-    /// Whether a member that has just learned of its removal should restart in order to rejoin. In doubt it does, and waits then.
+    /// Whether a member that has just learned of its removal should restart in order to rejoin. Returns
+    /// `true` if the responses are inconclusive; the member then waits after restarting.
     pub async fn may_return<F: Future<Output = Peer>>(
         &self,
         me: MemberId,
@@ -129,7 +135,7 @@ impl Bootstrap {
                 return start;
             }
             let (place, peer) = responses.next().await.expect("a decision waits only for a peer");
-            // A founder that has responded is silent while it creates its directory.
+            // Keep a founder's earlier response, because it is unreachable while it creates its directory.
             if !matches!(peer, Peer::Unreachable) || matches!(peers[place], Peer::Pending) {
                 peers[place] = peer;
             }

@@ -1,8 +1,8 @@
-//! Locks a data directory, and initializes it on a first start. The member and cluster IDs come from the configuration
-//! then, and only from the directory afterwards.
+//! Locks a data directory, and initializes it on a first start. The member and cluster IDs come from the
+//! configuration then, and only from the directory afterwards.
 //!
-//! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A joining
-//! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
+//! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A
+//! joining member starts empty at index 0, and receives the leader's snapshot before it serves clients.
 
 use super::MemberConfig;
 use super::start_error::StartError;
@@ -23,19 +23,20 @@ use std::sync::Arc;
 
 const WITNESS_SEGMENT_BYTES: u64 = 1024 * 1024;
 
-/// What is opened, and what an empty directory becomes.
+/// The parameters for opening a data directory, and for initializing an empty one.
 pub(super) struct Opening {
-    /// Incarnation and boot are taken from the data directory; so are member and cluster, once it is begun.
+    /// The incarnation and boot count are taken from the data directory, as are the member and cluster IDs
+    /// once it is initialized.
     pub(super) engine: Config,
     pub(super) data_dir: PathBuf,
     pub(super) wal_segment_bytes: u64,
-    /// What the member begins with. `None`: a directory in which no member ever started is refused.
+    /// The initial state. With `None`, an uninitialized directory is rejected.
     pub(super) first: Option<State>,
-    /// The other members are lost, and this one is to be a cluster of its own.
+    /// Whether the other members are lost, and this one continues as a single-member cluster.
     pub(super) is_survivor: bool,
-    /// The survivor begins a replacement of each of them.
+    /// Whether the survivor begins a replacement of each lost member.
     pub(super) keeps_places: bool,
-    /// The directory of a removed member is opened too.
+    /// Whether to open the directory even if its member was removed.
     pub(super) ignores_removal: bool,
     /// As in `Options`.
     pub(super) may_restart: bool,
@@ -103,10 +104,11 @@ pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalCo
     WalConfig { dir, cluster, member, incarnation, segment_bytes }
 }
 
-/// The least term of a member that continues from a backup or from a part of its cluster.
+/// The minimum term of a member that continues from a backup or from a part of its cluster.
 ///
-/// Clients such as Patroni reject a cluster whose term falls, and the lost members may have reached any term. No cluster keeps up
-/// an election per second, so the time is above it. Members need not agree: Raft adopts the highest term.
+/// Clients such as Patroni reject a cluster whose term decreases, and the lost members may have reached any
+/// term. No cluster sustains one election per second, so the Unix time exceeds every such term. Members need
+/// not agree, because Raft adopts the highest term.
 pub(super) fn recovery_term() -> u64 {
     unix_secs()
 }
@@ -131,7 +133,7 @@ pub(super) async fn found(
     made
 }
 
-/// The first state as a snapshot, and a log that begins there.
+/// Writes the initial state as a snapshot, and creates a WAL that starts there.
 async fn first_start(
     opening: &Opening,
     (first, values): (&State, Option<ValueChunks<'_>>),

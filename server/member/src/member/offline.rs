@@ -33,47 +33,48 @@ pub struct Target {
     pub data_dir: PathBuf,
     pub wal_dir: Option<PathBuf>,
     pub wal_segment_bytes: u64,
-    /// Its own, as `--initial-cluster` lists them.
+    /// This member's peer URLs, as `--initial-cluster` lists them.
     pub peer_urls: Vec<String>,
     pub advertised_urls: Vec<Url>,
-    /// Those of the other members of `--initial-cluster`.
+    /// The peer URLs of the other members in `--initial-cluster`.
     pub other_urls: Vec<Url>,
 }
 
 /// How a running member's history relates to a stopped one's.
 #[derive(Debug)]
 pub(super) enum Comparison {
-    /// It lacks this entry, which may have been acknowledged.
+    /// The running member lacks this entry, which may have been acknowledged.
     Lacks(u64),
     Complete,
-    /// It runs a release before 0.1.2, or does not know this directory.
+    /// The running member has a release before 0.1.2, or does not recognize this directory.
     Refused,
     Failed(String),
 }
 
-/// What a data directory holds, including the entries that it does not know to be committed.
+/// A summary of a data directory's contents, including entries that are not known to be committed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Summary {
     pub member: MemberId,
     pub cluster: InitialCluster,
-    /// Of the last entry.
+    /// The term of the last entry.
     pub term: u64,
     pub index: u64,
     pub revision: i64,
     /// False for a witness, and until a joining member has received its snapshot.
     pub has_data: bool,
-    /// Both before and after those entries, so it needs no other member's vote.
+    /// The member is the only voter both before and after the uncommitted entries, so it needs no other
+    /// member's vote.
     pub is_only_voter: bool,
     /// No client has written a key, or holds a lease, user or role.
     pub is_unused: bool,
-    /// Its log or a peer has told it so.
+    /// The member has learned of its removal from its log or from a peer.
     pub is_removed: bool,
     /// A leader has shown that the WAL lacks entries which this member acknowledged.
     pub has_lost_entries: bool,
-    /// It has met a second history.
+    /// The member has detected a conflicting history.
     pub has_conflict: bool,
-    /// It is a copy, which has run at the same time as the original.
+    /// The directory is a copy that has run at the same time as the original.
     pub is_duplicate: bool,
     me: Meta,
     committed: History,
@@ -81,7 +82,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Asks these members of its cluster.
+    /// Compares this history with that of each of `others`, which are members of the same cluster.
     pub(super) async fn compare_with(
         &self,
         others: &[Member],
@@ -94,7 +95,7 @@ impl Summary {
         {
             Ok(response) => {
                 let Ok(theirs) = History::decode(response.history) else { return Comparison::Refused };
-                // A leader has every acknowledged entry, but an operator's choice need not.
+                // An elected leader has every acknowledged entry, but a member chosen by an operator may not.
                 let is_chosen = theirs.was_chosen_after(self.committed.last_index());
                 let own = if is_chosen { &self.whole_log } else { &self.committed };
                 own.compare(&theirs).fork_index().map_or(Comparison::Complete, Comparison::Lacks)
@@ -127,13 +128,14 @@ pub async fn member_of(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
     DataDir::owner(disk, dir).await
 }
 
-/// How an archive identifies the directory.
+/// Returns the fingerprint by which an archive identifies the directory.
 #[doc(hidden)]
 pub async fn fingerprint_of(disk: &dyn Disk, dir: &Path) -> Option<u64> {
     Some(fingerprint(DataDir::peek(disk, dir).await?.incarnation))
 }
 
-/// Estimates the memory budget that the directory's last checkpoint needs. It takes no lock and changes nothing.
+/// Estimates the memory budget that the directory's last checkpoint needs. It takes no lock and changes
+/// nothing.
 #[doc(hidden)]
 pub async fn estimate_budget(disk: &dyn Disk, dir: &Path) -> Option<u64> {
     ValueStore::estimate_budget(disk, &dir.join("member/snap"), &manifest_prefix(disk, dir).await?).await
@@ -145,7 +147,7 @@ pub async fn checkpoint_revisions(disk: &dyn Disk, dir: &Path) -> Option<(i64, i
     detcd_engine::storage::named_revisions(&manifest_prefix(disk, dir).await?)
 }
 
-/// Holds the header and the file list of the newest manifest.
+/// Reads the start of the newest manifest, which contains its header and file list.
 async fn manifest_prefix(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     let snap = dir.join("member/snap");
     let newest = snapshot_file::list(disk, &snap).await.ok()?.pop()?;

@@ -33,10 +33,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// After a start that has tried to fetch the state, another would probably fare no better for this long.
+/// The minimum time between a start that tried to fetch the state and the next attempt, which would probably
+/// fail too if made sooner.
 const REFETCH_INTERVAL_MS: u64 = 600_000;
 
-/// What a member starts with.
+/// The result of opening a data directory.
 pub(super) struct Recovery {
     pub(super) data_dir: DataDir,
     pub(super) config: Config,
@@ -47,7 +48,8 @@ pub(super) struct Recovery {
     /// The index of the oldest snapshot that is kept.
     pub(super) covered: u64,
     pub(super) store: Arc<ValueStore>,
-    /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
+    /// The number of checkpoints needed to finish a conversion or an interrupted cleanup, or to record the
+    /// files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
     pub(super) evidence: Evidence,
@@ -55,7 +57,7 @@ pub(super) struct Recovery {
     pub(super) restarts_from: Option<Time>,
 }
 
-/// Locks and reads the data directory; makes it on a first start.
+/// Locks and reads the data directory. Initializes it on a first start.
 pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Recovery, StartError> {
     let (dir, Deps { disk, clock, transport, .. }) = (&opening.data_dir, deps);
     let (data_dir, mut meta) = lock(opening, disk, seed).await?;
@@ -64,7 +66,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let snap = data_dir.snap();
     snapshot_file::sync_names(&**disk, &snap).await?;
     let store = ValueStore::open(disk, &snap, opening.limits).await?;
-    // An interrupted conversion or transfer may have left as much as the next one needs.
+    // Free the leftovers of an interrupted conversion or transfer, because the next one may need the space.
     store.collect(&store.unused()).await?;
     let (transport, election_timeout_ms) = (Arc::clone(transport), opening.engine.election_timeout_ms);
     let peers =
@@ -88,7 +90,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     wal.remove_skipped().await?;
     rename_damaged(&files, damaged, name).await?;
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
-    // A loss of power brings back what was removed just before it.
+    // A power loss can undo recent removals, so repeat them.
     let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
     let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
@@ -173,13 +175,15 @@ async fn read_or_repair(
     }
 }
 
-/// This also raises the directory's format, which must precede the first manifest.
+/// Increments the boot count, using the reserve if the disk is full. This also raises the directory's format,
+/// which must precede the first manifest.
 async fn count_boot(data_dir: &DataDir, meta: Meta, store: &ValueStore) -> Result<Meta, DataDirError> {
     match data_dir.count_boot(meta).await {
         Err(DataDirError::Disk(error)) if error.is_no_room() => {
             let released = store.reserve.release().await?;
             let counted = data_dir.count_boot(meta).await;
-            // Whatever has filled the volume would take the rest, and leave nothing for the next start.
+            // Restore the reserve at once. Otherwise another writer could take the space that the next start
+            // needs.
             drop(released);
             store.reserve.restore().await?;
             counted
@@ -210,7 +214,8 @@ pub(super) fn read_files<'a>(
             match read_once(opening, files, log_bytes_max, on_corruption).await {
                 Ok(Some(read)) => return Ok(read),
                 Ok(None) => log_bytes_max = usize::MAX,
-                // An older snapshot is better, because the WAL restores everything. So it is tried first.
+                // Recover corrupt files only as a last resort, because an older snapshot with the WAL
+                // restores everything.
                 Err(StartError::Snapshot(ReadError::Damaged { .. }))
                     if on_corruption == OnCorruption::Fail =>
                 {
@@ -248,7 +253,8 @@ async fn read_once(
     let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
     let runs = state.values().run_numbers().count();
     let mut rejected = |error| match (error, newest_damage.take()) {
-        // A downgrade makes only the newest snapshot readable for this release.
+        // After a downgrade this release can read only the newest snapshot, so report that snapshot's
+        // corruption.
         (StateReplayError::TooNew(_), Some(damage)) => {
             probe!("older_snapshot_predates_downgrade");
             damage.into()
@@ -262,7 +268,8 @@ async fn read_once(
         Ok(()) => {}
         Err(RereadError::Wal(error)) => return Err(error.into()),
         Err(RereadError::Replay(error)) => return Err(rejected(error)),
-        // Only a running member can repair it, and its peers may be waiting for this one's values.
+        // Only a running member can repair the value, and its peers may be waiting for values from this
+        // member.
         Err(RereadError::Value(error)) => {
             probe!("replay_left_to_engine");
             tracing::warn!(%error, "failed to read a value during WAL replay; keeping the WAL in memory");
@@ -289,7 +296,8 @@ async fn has_corrupt_version(files: &Refetch<'_>, error: Option<&StartError>) ->
         if wal::has_corrupt_version(&**files.disk, path).await)
 }
 
-/// Repairs the files and reads them again. Also returns whether it has found a second history instead.
+/// Repairs the files and reads them again. Also returns whether the repair was abandoned because of a
+/// conflicting history.
 async fn repair(
     opening: &Opening,
     files: &Refetch<'_>,
@@ -323,7 +331,7 @@ async fn repair(
     let mut needs_state = !matches!(error, Some(StartError::Wal(_)));
     loop {
         if let Some(error) = &error {
-            // That remedy applies only once the repair has failed.
+            // Omit the data loss advice, which applies only once the repair has failed.
             let error = error.to_string().replace(&format!("; {NEXT_STEP_OF_A_LOSS}"), "");
             tracing::error!(%error, "corrupt data files; trying to repair them");
         }
@@ -353,14 +361,14 @@ async fn repair(
         files.install(replacement).await?;
         if has_state { &metrics.storage.fetched_states } else { &metrics.storage.repaired_wals }.inc();
         match read_files(opening, files).await {
-            // The corrupt WAL had hidden a corrupt snapshot.
+            // The WAL error was masking a corrupt snapshot.
             Err(next) if !has_state && is_corruption(&next) => (error, needs_state) = (Some(next), true),
             read => return Ok((read?, false)),
         }
     }
 }
 
-/// I34.
+/// I34: copies the old files before they are replaced.
 async fn set_aside(files: &Refetch<'_>, old_files: &OldFiles, boot: u32) -> Result<(), DiskError> {
     probe!("files_of_unknown_history_copied");
     tracing::warn!(
@@ -392,21 +400,21 @@ fn replay_error(error: StateReplayError, dir: &Path, log: PathBuf, snapshot: Pat
     }
 }
 
-/// The snapshot that a member starts from.
+/// An intact snapshot to start from, and the WAL after it.
 struct Whole {
     name: SnapshotName,
     meta: SnapshotMeta,
     state: State,
     /// The snapshot is of directory format 1, and is converted at every start until manifests replace it.
     is_converted: bool,
-    /// The log, with the entries behind it.
+    /// The WAL, with the entries after the snapshot.
     opened: Opened,
-    /// Newer ones that the log vouches for, newest first.
+    /// Newer snapshots that match the WAL but are corrupt, newest first.
     damaged: Vec<SnapshotName>,
     newest_damage: Option<ReadError>,
 }
 
-/// Reads the newest snapshot that the log vouches for (I17) and whose bytes are whole, and the log with it.
+/// Reads the newest intact snapshot that matches the WAL (I17), and opens the WAL after it.
 async fn newest_whole(
     files: &Refetch<'_>,
     opening: &Opening,
@@ -424,7 +432,7 @@ async fn newest_whole(
     let newest_file = names.last().map_or(0, |name| name.index);
     wal::missing_end(&**disk, wal_config, markers).await?.map_or(Ok(()), Err)?;
     let mut opened = open_after(newest_file).await?;
-    // Where the log knows none of them, it says of the newest what is missing.
+    // If no snapshot matches the WAL, keep the newest, so that the replay reports the mismatch.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {
         names.retain(|name| opened.replay.vouches_for(name.index, name.term));
     } else {
@@ -437,7 +445,7 @@ async fn newest_whole(
         match store.read_state(&path, on_corruption).await.map_err(|error| ReadError::of(error, &path)) {
             Ok((meta, state, is_converted)) => {
                 if name.index < newest_file {
-                    // The entries behind an older one are wanted too.
+                    // Reopen the WAL to include the entries after this older snapshot.
                     opened = open_after(name.index).await?;
                 }
                 return Ok(Whole { name, meta, state, is_converted, opened, damaged, newest_damage });

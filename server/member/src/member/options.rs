@@ -1,4 +1,4 @@
-//! The ways to start a member with settings that `MemberConfig` does not have.
+//! Starts a member with settings that `MemberConfig` does not have.
 
 use super::initialize::Opening;
 use super::start::open_and_start;
@@ -15,8 +15,8 @@ use std::path::PathBuf;
 pub struct Options {
     /// `--memory-budget-bytes`; `None` for no limit.
     pub memory_budget_bytes: Option<u64>,
-    /// `--snapshot-catchup-entries`: a follower that is more commands behind gets a snapshot. With `None`, the WAL is
-    /// retained for it up to a size that depends on the state.
+    /// `--snapshot-catchup-entries`: a follower that is more commands behind gets a snapshot. With `None`,
+    /// the WAL is retained for it up to a size that depends on the state.
     #[doc(hidden)]
     pub catch_up_entries: Option<u64>,
     /// The member was restored, and holds its leases until applications use them.

@@ -1,4 +1,4 @@
-//! I34: what a member that needs a repair knows of its own history, and whether a replacement continues that.
+//! I34: the known history of a member that needs a repair, and whether a replacement continues it.
 
 use crate::disk::Disk;
 use crate::storage::snapshot_file::{self, SnapshotName};
@@ -8,7 +8,7 @@ use detcd_engine::probe;
 use detcd_engine::wal::repair::Fragments;
 use std::path::Path;
 
-/// Parts of one committed history. The last reaches furthest, and there is none if every file is corrupt.
+/// Parts of one committed history, ordered by last index. Empty if every file is corrupt.
 #[derive(Debug, Default)]
 pub(super) struct OwnHistory(Vec<History>);
 
@@ -18,7 +18,7 @@ impl OwnHistory {
         OwnHistory(vec![state.history().clone().followed_by(committed)])
     }
 
-    /// From what is intact of corrupt files.
+    /// Reconstructs the history from the intact parts of corrupt files.
     pub(super) async fn gather(
         disk: &dyn Disk,
         snap: &Path,
@@ -29,7 +29,8 @@ impl OwnHistory {
         for name in names {
             parts.extend(snapshot_file::history(disk, &name.path(snap)).await);
         }
-        // A manifest whose history is corrupt shows only its position, and an older one may know the ID of that term.
+        // A manifest whose history is corrupt has only its position, but an older one may contain the ID of
+        // that term.
         let identified = parts.iter().rev().map(|part| part.identified_by(&parts)).collect::<Vec<_>>();
         let mut parts = Vec::from_iter(identified.into_iter().chain(log.committed(&parts)));
         parts.sort_by_key(History::last_index);
@@ -44,7 +45,8 @@ impl OwnHistory {
         let relations = || self.0.iter().map(|part| part.compare(other));
         let fork = relations().find(|relation| relation.fork_index().is_some());
         match (relations().next_back(), fork) {
-            // The last part covers the others, so the manifest that differs is not of this member's log.
+            // The last part covers the others, so the manifest that differs does not belong to this member's
+            // log.
             (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => {
                 probe!("stray_manifest_met_in_repair");
                 Relation::Unknown

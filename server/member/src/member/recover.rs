@@ -1,10 +1,10 @@
 //! The commands of `detcd recover`, for the server and the simulator.
 //!
-//! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup (`restore`). That state has a
-//! place for every other member, which takes it with `join`.
+//! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup
+//! (`restore`). That state has a place for every other member, which takes it with `join`.
 //!
-//! Each command inspects the directory and the peers without writing, lets `decide` judge what it has found, prints its plan,
-//! and [swaps](swap) a new member in.
+//! Each command inspects the directory and the peers without writing, evaluates the results with `decide`,
+//! prints its plan, and [swaps](swap) a new member in.
 
 mod decide;
 mod join;
@@ -33,21 +33,21 @@ use std::io::ErrorKind;
 use std::path::Path;
 use swap::Swap;
 
-/// A step in progress. The result of a command is the last line of its output.
+/// The future of a step or command. A command returns the last line of its output.
 pub type Outcome<'a, T = String> = LocalBoxFuture<'a, Result<T, Box<dyn Error>>>;
 
-/// Receives the bytes that are done, and their total.
+/// A callback that receives the bytes processed so far and the total.
 pub type Progress = Box<dyn Fn(u64, u64) + Sync>;
 
 const DRY_RUN: &str = "Dry run: nothing was changed.";
 
-/// What answers at a peer URL.
+/// The result of probing a peer URL.
 #[derive(Clone, Debug)]
 pub enum Peer {
     Runs(InitialCluster),
-    /// It waits with an empty data directory.
+    /// The peer is waiting with an empty data directory.
     Empty,
-    /// It accepts connections but sends no member list, so it may be running.
+    /// The peer accepts connections but sends no member list, so it may be running.
     Unknown(String),
     Down(String),
 }
@@ -65,33 +65,34 @@ impl fmt::Display for Peer {
 
 /// The machine on which a command runs.
 pub trait Host {
-    /// For one operation, which may close the disk. A new WAL is created in `wal_dir`.
+    /// Returns the dependencies for one operation, which may close the disk. A new WAL is created in
+    /// `wal_dir`.
     fn deps(&self, wal_dir: Option<&Path>) -> Result<Deps, Box<dyn Error>>;
     /// Like `deps`, with a future that serves the transport's donor at the peer URLs.
     fn listen(&self) -> Outcome<'_, (Deps, LocalBoxFuture<'_, ()>)>;
     fn probe(&self, url: Url) -> LocalBoxFuture<'_, Peer>;
-    /// The configured peer URLs, as this cluster spells them.
+    /// Returns the configured peer URLs in the form in which `cluster` has registered them.
     fn registered_urls<'a>(&'a self, cluster: &'a InitialCluster) -> LocalBoxFuture<'a, Vec<String>>;
     /// Creates the data directory and the WAL directory if they are missing.
     fn create_directories(&self) -> Result<(), String>;
-    /// Makes a complete successor usable for the member's user.
+    /// Makes a complete successor directory accessible to the user that the member runs as.
     fn hand_over(&self, staged: &Target) -> Result<(), String>;
     fn print(&self, line: &str);
-    /// The progress is shown until the result is dropped.
+    /// Shows progress until the returned callback is dropped.
     fn progress(&self, action: &'static str) -> Progress;
-    /// A new one for each call.
+    /// Returns a new seed on each call.
     fn seed(&self) -> u64;
 }
 
-/// A stopped member.
+/// A recovery command's view of a stopped member.
 pub struct Recovery<'a> {
-    /// Stop after the plan.
+    /// Whether to stop after printing the plan.
     pub is_dry_run: bool,
     /// `--force`.
     pub is_forced: bool,
     host: &'a dyn Host,
     target: Target,
-    /// The same, unless an interrupted swap has moved the member.
+    /// Like `target`, but with the member's actual location if an interrupted swap has moved it.
     stored: Target,
     found: Result<Summary, StartError>,
     /// The directory has the marker of an unfinished restore.
@@ -99,7 +100,7 @@ pub struct Recovery<'a> {
 }
 
 impl<'a> Recovery<'a> {
-    /// Reads the member's directory, and prints what it holds.
+    /// Reads the member's directory and prints a summary.
     pub fn open(host: &'a dyn Host, target: Target) -> Outcome<'a, Recovery<'a>> {
         Box::pin(async move {
             let deps = host.deps(target.wal_dir.as_deref())?;
@@ -137,7 +138,8 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// A new history must not begin while another member may continue the old one, or has already begun a new one.
+    /// Checks that the other members are stopped. A new history must not begin while another member may
+    /// continue the old one, or has already begun a new one.
     pub fn require_others_stopped(&self) -> Outcome<'_, ()> {
         Box::pin(async move {
             let peers = self.survey(self.other_urls()).await;
@@ -146,7 +148,7 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Without `--force`, a risk ends the command.
+    /// Fails on a risk, unless `--force` is set.
     fn accept(&self, risk: Option<Risk>) -> Result<(), String> {
         let Some(Risk { finding, remedy }) = risk else { return Ok(()) };
         if !self.is_forced {
@@ -156,7 +158,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// From both the settings and the directory, because either may be out of date.
+    /// Returns the other members' peer URLs from both the settings and the directory, because either may be
+    /// out of date.
     fn other_urls(&self) -> BTreeSet<Url> {
         let others =
             |found: &Summary| urls_of(found.cluster.members.values().filter(|it| it.id != found.member));
@@ -172,7 +175,7 @@ impl<'a> Recovery<'a> {
         peers.iter().for_each(|(url, peer)| self.host.print(&format!("Peer {url} {peer}.")));
     }
 
-    /// Ends a command whose work is already done.
+    /// Completes a command that has nothing to change.
     async fn leave_as_is(&self, verdict: String) -> Result<String, Box<dyn Error>> {
         if !self.is_dry_run {
             swap::confirm(&*self.host.deps(None)?.disk, &self.target.data_dir).await?;
@@ -199,7 +202,8 @@ fn urls_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<Url> {
     members.flat_map(final_urls).filter_map(|url| Url::parse(&url).ok()).collect()
 }
 
-/// Fails if the error says nothing about the data, because it must not lead to a replacement then.
+/// Describes the directory. Fails on errors that are unrelated to the data, because those must not lead to a
+/// replacement.
 fn describe(found: &Result<Summary, StartError>) -> Result<String, String> {
     Ok(match found {
         Ok(Summary { member, cluster, has_data: false, .. }) => {

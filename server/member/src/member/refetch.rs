@@ -1,9 +1,11 @@
 //! Repairs corrupt index runs, manifests and WAL segments from peers, before the member starts.
 //!
-//! A corrupt WAL is rewritten with entries from any member (`detcd_engine::wal::repair`). If that is not enough, the member
-//! fetches a peer's state (`detcd_engine::cluster::recovery`). I24: it stays down until then, and so cannot vote.
+//! A corrupt WAL is rewritten with entries from any member (`detcd_engine::wal::repair`). If that is not
+//! enough, the member fetches a peer's state (`detcd_engine::cluster::recovery`). I24: it stays down until
+//! then, and so cannot vote.
 //!
-//! I34: a state replaces this member's only if it continues its history. If that is unknown, the old files are copied first.
+//! I34: a state replaces this member's only if it continues its history. If that is unknown, the old files
+//! are copied first.
 
 use super::own_history::OwnHistory;
 use crate::disk::{Disk, DiskError};
@@ -29,7 +31,7 @@ use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 
-/// In election timeouts: how long to look for a source, and to wait for each piece of its state.
+/// The timeouts for finding a source and for each piece of its state, in election timeouts.
 const PATIENCE_TIMEOUTS: u64 = 15;
 const PIECE_TIMEOUTS: u64 = 60;
 const RETRY_MS: u64 = 500;
@@ -65,12 +67,12 @@ pub(super) struct Refetch<'a> {
     pub(super) release: Release,
 }
 
-/// What replaces the corrupt files.
+/// The replacement for the corrupt files.
 pub(super) struct Replacement {
-    /// A peer's, in files that no manifest names yet. `None` if the member keeps its own.
+    /// A peer's state, in files that no manifest names yet. `None` if the member keeps its own state.
     pub(super) state: Option<State>,
     pub(super) log: Suffix,
-    /// Whether it is known to have every entry that this member has committed.
+    /// Whether the replacement is known to have every entry that this member has committed.
     pub(super) is_continuation: bool,
 }
 
@@ -81,7 +83,8 @@ impl Replacement {
 }
 
 impl Refetch<'_> {
-    /// Without `needs_state`, only the WAL is known to be corrupt. Changes no file that a start reads.
+    /// Fetches a replacement. If `needs_state` is false, only the WAL is known to be corrupt. Changes no file
+    /// that startup reads.
     pub(super) async fn fetch(
         &self,
         mut members: Vec<Member>,
@@ -129,7 +132,8 @@ impl Refetch<'_> {
         for (peer, response) in members.iter().zip(responses) {
             match response {
                 Ok(FetchResponse { status: Some(status), history, .. }) => {
-                    // Before the plan, which may wait for ever for the members of the other history.
+                    // Check for a fork before planning, which could wait forever for the members of the other
+                    // history.
                     if let Some(index) =
                         History::decode(history).ok().and_then(|it| own.compare(&it).fork_index())
                     {
@@ -150,7 +154,7 @@ impl Refetch<'_> {
             RefetchError::Peers(format!("{problem}{causes}"))
         };
         if let Some(newest) = recovery::newest(&reports) {
-            // That member may lag, so the next attempt asks the others too.
+            // That member may lag, so the next attempt also queries the members that it lists.
             let current = newest.members.iter().filter(|member| member.id != me);
             members.retain(|known| {
                 known.id != MemberId(0) && current.clone().all(|member| member.id != known.id)
@@ -162,7 +166,8 @@ impl Refetch<'_> {
             Remains { hard_state: log.hard_state(), base_index: suffix.as_ref().map(|suffix| suffix.base.0) };
         let plan = recovery::plan(me, remains, &reports, &repairing)
             .map_err(|obstacle| refusal(&obstacle.to_string()))?;
-        // A peer serves no entries between its own repair and its start, so it may have missed the first request.
+        // A peer serves no entries between its own repair and its start, so it may have missed the first
+        // request.
         let mut running = members.clone();
         running.retain(|member| reports.iter().any(|report| report.member == member.id));
         if !needs_state && let Some(log) = self.peers.complete(&running, log).await {
@@ -222,7 +227,7 @@ impl Refetch<'_> {
         Ok((meta, state))
     }
 
-    /// The corrupt files go last, so a crash leads to another attempt.
+    /// Installs the replacement. The corrupt files are removed last, so the next start retries after a crash.
     pub(super) async fn install(&self, Replacement { state, log, .. }: Replacement) -> Result<(), DiskError> {
         let _released = self.store.reserve.release().await?;
         let Some(state) = state else {

@@ -1,11 +1,12 @@
-//! `detcd util salvage`: continues a stopped member as a cluster of its own, without the data that it cannot read.
+//! `detcd util salvage`: turns a stopped member into a single-member cluster, without the data that it cannot
+//! read.
 //!
-//! [`Salvage::examine`] finds the losses and changes nothing that a start reads. [`Salvage::commit`] deletes the keys whose
-//! values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and the history is compacted,
-//! so clients list their keys again.
+//! [`Salvage::examine`] finds the losses and changes nothing that a start reads. [`Salvage::commit`] deletes
+//! the keys whose values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and
+//! the history is compacted, so clients list their keys again.
 //!
-//! With a backup, it takes from there what it cannot read, and writes all files anew. If nothing is lost then, the revision
-//! and the history stay as they are.
+//! If a backup is given, unreadable data is taken from it and all files are rewritten. If nothing is lost as
+//! a result, the revision and the history are preserved.
 
 mod backup;
 mod checkpoint;
@@ -44,7 +45,7 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use {backup::Backup, gaps::OnLostEntry};
 
-/// Stands in for each byte of a lost value that a WAL entry reads.
+/// The filler for each byte of a lost value that a WAL entry reads.
 const FILLER: u8 = 0xf5;
 
 /// Why a directory was not salvaged.
@@ -56,13 +57,13 @@ pub enum SalvageError {
     NoIndex {
         /// The manifest or the index run.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: SnapshotError,
     },
     /// No manifest is left.
     #[error("cannot salvage this member, because {} has no usable manifest; use another member's data directory, or restore a backup", .0.display())]
     NoManifest(PathBuf),
-    /// The WAL's directory is missing. Its volume may only be unmounted.
+    /// The WAL directory is missing, possibly because its volume is not mounted.
     #[error("the WAL directory {} is missing; mount its volume or, if it is lost, create it empty and salvage again", .0.display())]
     NoWalDir(PathBuf),
     /// The directory cannot be opened.
@@ -97,7 +98,7 @@ impl From<DataDirError> for SalvageError {
     }
 }
 
-/// What a salvage gives up.
+/// The data that a salvage loses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Losses {
@@ -105,27 +106,28 @@ pub struct Losses {
     pub keys: Vec<(Bytes, i64)>,
     /// The number of lost values that were already overwritten or deleted.
     pub old_versions: u64,
-    /// The lost keys that writes in the WAL copy or compare by order, each with the revision before the write. The write is applied
-    /// as if the key had another value.
+    /// The lost keys that writes in the WAL copy or compare by order, each with the revision before the
+    /// write. The write is applied as if the key had another value.
     pub reads: Vec<(Bytes, i64)>,
-    /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost, except in `later_entries`
-    /// if those are applied.
+    /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost, except
+    /// in `later_entries` if those are applied.
     pub log: Option<(PathBuf, i64)>,
-    /// The number of intact WAL entries behind that loss.
+    /// The number of intact WAL entries after the lost part.
     pub later_entries: usize,
     /// The WAL cannot be opened, but none of the entries after the manifest is lost.
     pub is_covered_log_corrupt: bool,
     /// `member/meta` is corrupt or missing, and is rebuilt from the WAL.
     pub is_meta_corrupt: bool,
-    /// The corrupt or missing index run, and the revisions whose changes may be lost with it. The keys that they wrote may be
-    /// missing or have older values, and those that they deleted may be back.
+    /// The corrupt or missing index run, and the revisions whose changes may be lost with it. Keys written in
+    /// those revisions may be missing or have older values, and deleted keys may reappear.
     pub index: Option<(PathBuf, RangeInclusive<i64>)>,
-    /// The index was rebuilt, and the checkpoint's hash does not confirm it. A lease may have another TTL or be back, and a
-    /// write in the WAL that depends on that may have another result. A backup of an abandoned history goes unnoticed.
+    /// The index was rebuilt, and the checkpoint's hash does not confirm it. A lease may have a different TTL
+    /// or reappear, which can change the result of a write in the WAL. A backup of an abandoned history is
+    /// not detected.
     pub is_index_unverified: bool,
 }
 
-/// What a salvage cannot read from the device, but has found elsewhere.
+/// Data that a salvage cannot read from the device, but has recovered from another source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repairs {
@@ -133,22 +135,22 @@ pub struct Repairs {
     pub values: u64,
     /// The index run whose entries were rebuilt.
     pub index: Option<PathBuf>,
-    /// The revision of the backup that replaces all keys, because it holds more than the directory.
+    /// The revision of the backup, if it replaces all keys because it is more complete than the directory.
     pub replaced_at: Option<i64>,
 }
 
 /// An examined directory. It stays locked until this is dropped.
 #[derive(Debug)]
 pub struct Salvage {
-    /// What `commit` gives up.
+    /// The data that `commit` discards.
     pub losses: Losses,
-    /// What it saves.
+    /// The data that `commit` repairs.
     pub repairs: Repairs,
-    /// The last revision, if the WAL ends in an invalid record. A crash leaves one of a write that was not acknowledged, but
-    /// damage to the last sector after a crash looks the same.
+    /// The last revision, if the WAL ends in an invalid record. That is usually a torn write that was never
+    /// acknowledged, but damage to the last sector after a crash looks the same.
     pub torn_after: Option<i64>,
     backups: Vec<Backup>,
-    /// They are read when the first value is missing.
+    /// The values in the WAL. Loaded when the first missing value is found.
     logged: Option<LoggedValues>,
     state: State,
     term: u64,
@@ -172,8 +174,8 @@ impl Salvage {
         Salvage::examine_with(disk, dir, Vec::new(), OnLostEntry::Stop, progress).await
     }
 
-    /// Like `examine`, with backups of this member, newest first. The last should be of the checkpoint's revision if the first
-    /// is compacted further than the checkpoint.
+    /// Like `examine`, with backups of this member, newest first. If the first is compacted further than the
+    /// checkpoint, the last should be at the checkpoint's revision.
     #[doc(hidden)]
     pub async fn examine_with(
         disk: &Arc<dyn Disk>,
@@ -240,8 +242,8 @@ impl Salvage {
         Ok(salvage)
     }
 
-    /// Applies the log. If the index is in doubt, it takes the newest backup's keys after the entry that has made the backup's last
-    /// revision, and returns whether it has found that entry.
+    /// Applies the log. If the index is unverified, switches to the newest backup's keys after the entry that
+    /// produced the backup's last revision. Returns whether that entry was found.
     async fn replay(&mut self, entries: &[LogEntry]) -> Result<bool, SalvageError> {
         let backup = self.backups.first().map(|backup| backup.state.store());
         let last_change = backup
@@ -267,7 +269,7 @@ impl Salvage {
         Ok(has_joined)
     }
 
-    /// Counts the intact entries whose writes the state lacks, and applies them if it may.
+    /// Counts the intact entries whose writes the state lacks, and applies them if `on_lost_entry` allows it.
     async fn examine_later_entries(&mut self, on_lost_entry: OnLostEntry) -> Result<(), SalvageError> {
         let mut entries = gaps::later_entries(&*self.disk, &self.wal, self.state.applied()).await?;
         if self.repairs.replaced_at.is_some() {
@@ -304,7 +306,7 @@ impl Salvage {
         let is_better = match (&self.losses.index, self.losses.is_index_unverified) {
             (Some(_), _) => theirs > checkpoint_revision,
             (None, true) => theirs > ours || differs && theirs > checkpoint_revision,
-            // A member that has gone back to a copy of its directory has a history of its own.
+            // A member that was rolled back to a copy of its directory has diverged from the backup.
             (None, false) => theirs > ours && !differs,
         };
         if !is_better {
@@ -356,7 +358,8 @@ impl Salvage {
         Ok(())
     }
 
-    /// What an entry reads in place of a lost value. That is the value itself if a compare has it.
+    /// Returns the record that an entry reads in place of a lost value: the original if a compare contains
+    /// it, or else filler.
     fn stand_in(&mut self, stub: &RecordRef, entry: &LogEntry) -> RecordRef {
         let (uses, filler) =
             (uses_by_entry(entry, stub.key()), Bytes::from(vec![FILLER; stub.value_bytes()]));
@@ -372,7 +375,8 @@ impl Salvage {
         })
     }
 
-    /// Leaves the lost values as stubs. An error that says nothing about the data, such as a denied permission, ends the salvage.
+    /// Loads the records from any available source, and leaves lost values as stubs. An error that is
+    /// unrelated to the data, such as a denied permission, aborts the salvage.
     async fn read(&mut self, values: &Values, records: &mut [RecordRef]) -> Result<(), SalvageError> {
         let failures = self.store.verify_device(values, records).await;
         if failures.is_empty() {
@@ -384,7 +388,7 @@ impl Salvage {
         let stubs =
             |records: &[RecordRef]| records.iter().filter(|record| !record.is_loaded()).count() as u64;
         let unreadable = stubs(records);
-        // The page cache may still hold what the device has lost.
+        // The page cache may still have an intact copy.
         self.store.verify(values, records).await;
         for backup in &mut self.backups {
             for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
@@ -417,7 +421,7 @@ impl Salvage {
             self.read(view.values(), &mut window).await?;
             for record in &window {
                 done_bytes += record.size_bytes();
-                // A put that keeps the value has copied the filler.
+                // A put with `ignore_value` may have copied the filler.
                 let is_lost = !record.is_loaded()
                     || self.losses.reads.iter().any(|(key, _)| key == record.key())
                         && record.value().first() == Some(&FILLER)
@@ -435,7 +439,8 @@ impl Salvage {
         Ok(())
     }
 
-    /// Writes the salvaged state, and returns its revision. After an interruption, salvage the directory again.
+    /// Writes the salvaged state, and returns its revision. After an interruption, salvage the directory
+    /// again.
     ///
     /// # Errors
     /// See `SalvageError`.
@@ -452,8 +457,9 @@ impl Salvage {
         }
         let store = Arc::clone(&self.store);
         let _released = store.reserve.release().await?;
-        // This also raises the directory's format, which must precede the first manifest.
-        // A rebuilt file comes last instead, because the old state would drop the commands of a lower boot count.
+        // This also raises the directory's format, which must precede the first manifest. A rebuilt
+        // `member/meta` is written last instead, because the old state would drop commands with a lower boot
+        // count.
         if !self.losses.is_meta_corrupt {
             self.data_dir.count_boot(self.meta).await?;
         }
@@ -522,7 +528,7 @@ impl Salvage {
     }
 }
 
-/// Also returns whether `member/meta` had to be rebuilt.
+/// Locks the directory and reads its metadata. Also returns whether `member/meta` had to be rebuilt.
 async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(DataDir, Meta, bool), SalvageError> {
     let not_begun = || StartError::NotBegun { dir: dir.to_owned() };
     if !DataDir::is_begun(&**disk, dir).await? {
@@ -534,7 +540,7 @@ async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(DataDir, Meta, bool),
         Err(error) => {
             match wal::read_identity(&**disk, &data_dir.wal()).await.filter(|_| is_lost_meta(&error)) {
                 Some(meta) => (meta, true),
-                // Its error also recognizes a directory of etcd.
+                // `read_meta` gives the better error, because it also detects an etcd directory.
                 None => (data_dir.read_meta().await?.ok_or_else(not_begun)?, false),
             }
         }

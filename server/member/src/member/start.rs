@@ -33,11 +33,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 const REQUESTS_WAITING: usize = 4096;
 const PEER_MESSAGES_WAITING: usize = 4096;
 const QUERIES_WAITING: usize = 64;
-/// The largest snapshot that is accepted, as a multiple of the quota and as a lower bound. Peers may have larger quotas.
+/// The size limit for a received snapshot is this multiple of the quota, but at least the lower bound below.
+/// Peers may have larger quotas.
 const SNAPSHOT_QUOTAS_MAX: u64 = 2;
 const SNAPSHOT_BYTES_MAX_MIN: u64 = 8 * 1024 * 1024 * 1024;
 
-/// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages stay resident.
+/// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages
+/// stay resident.
 pub(super) fn open_and_start(
     mut opening: Opening,
     setup: Setup,
@@ -276,9 +278,9 @@ fn snapshot_bytes_max(quota_bytes: u64) -> u64 {
 mod tests {
     use super::snapshot_bytes_max;
 
-    /// The others' quotas may be larger, and a snapshot takes more than the state.
+    /// Peers may have larger quotas, and a snapshot is larger than its state.
     #[test]
-    fn a_snapshot_may_be_twice_the_quota_and_always_eight_gigabytes() {
+    fn snapshot_limit_is_twice_quota_and_at_least_8_gib() {
         let gigabytes = |count: u64| count << 30;
         for (quota, most) in [(0, 8), (2, 8), (5, 10), (100, 200)] {
             assert_eq!(snapshot_bytes_max(gigabytes(quota)), gigabytes(most));

@@ -1,4 +1,4 @@
-//! The errors of a start.
+//! Startup errors.
 
 use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
@@ -11,7 +11,7 @@ use detcd_engine::survivor::Unfit;
 use detcd_engine::wal::ReplayError;
 use std::path::PathBuf;
 
-/// Why a member did not start. Each names a file or directory and what to do about it.
+/// The reason why a member did not start. Each message names the file or directory and a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The disk failed.
@@ -20,13 +20,13 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// No member ever started in it, and none is to begin.
+    /// The directory is not initialized, and no initial state was given.
     #[error("data directory {} is not initialized", dir.display())]
     NotBegun {
         /// The data directory.
         dir: PathBuf,
     },
-    /// A member has started in it, and another is to be founded.
+    /// A new member cannot be created, because the directory is already initialized.
     #[error("data directory {} is already initialized; it was left unchanged", dir.display())]
     IsBegun {
         /// The data directory.
@@ -40,7 +40,7 @@ pub enum StartError {
     Removed {
         /// The data directory.
         dir: PathBuf,
-        /// Whose it was.
+        /// The ID of the removed member.
         member: MemberId,
     },
     /// The log cannot be read.
@@ -49,25 +49,26 @@ pub enum StartError {
     /// A snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] ReadError),
-    /// A later release was here.
+    /// The directory contains data from a later release.
     #[error("{}: {cause}", dir.display())]
     TooNew {
         /// The data directory.
         dir: PathBuf,
-        /// What this one cannot read.
+        /// The data that this release cannot read.
         cause: TooNew,
     },
-    /// Log and snapshot do not belong together: one of them was damaged or replaced, and nothing says which.
+    /// The WAL and the snapshot are inconsistent. One of them was damaged or replaced, but it is unknown
+    /// which.
     #[error("{} and {} are inconsistent: {cause}; {NEXT_STEP_OF_A_LOSS}", log.display(), snapshot.display())]
     Replay {
-        /// The log's directory.
+        /// The WAL directory.
         log: PathBuf,
-        /// The snapshot's file.
+        /// The snapshot file.
         snapshot: PathBuf,
-        /// What does not fit.
+        /// The inconsistency.
         cause: ReplayError,
     },
-    /// The member cannot go on as a cluster of its own.
+    /// The member cannot continue as a single-member cluster.
     #[error(
         "cannot apply --force-new-cluster to data directory {}: {cause}. Use another member's data directory, \
          or restore a backup (see docs/disaster-recovery.md#quorum-loss)", dir.display()
@@ -75,7 +76,7 @@ pub enum StartError {
     NoSurvivor {
         /// The data directory.
         dir: PathBuf,
-        /// Why not.
+        /// The reason.
         cause: Unfit,
     },
 }

@@ -1,9 +1,10 @@
-//! `--force-new-cluster`: before startup, turns a member whose cluster lost its quorum into a single-member cluster.
+//! `--force-new-cluster`: before startup, turns a member whose cluster lost its quorum into a single-member
+//! cluster.
 //!
-//! The engine computes the new state (`detcd_engine::survivor`). It is installed like a snapshot from a leader
-//! (docs/data-format.md#receiving-a-snapshot): the file is complete and durable before the WAL records its
-//! installation. Until that record is durable the old state remains valid, and a start without the flag resumes from
-//! it.
+//! The engine computes the new state (`detcd_engine::survivor`). It is installed like a snapshot from a
+//! leader (docs/data-format.md#receiving-a-snapshot): the file is complete and durable before the WAL records
+//! its installation. Until that record is durable the old state remains valid, and a start without the flag
+//! resumes from it.
 
 use super::initialize::{Opening, recovery_term};
 use crate::clock::unix_secs;
@@ -24,7 +25,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Loads all values that the entries after the recovered state will read, and returns the state after those entries.
+/// Loads all values that the entries after the recovered state will read, and returns the state after those
+/// entries.
 pub(super) async fn provide_values(
     recovered: &mut Recovered,
     store: &Arc<ValueStore>,
@@ -39,7 +41,7 @@ pub(super) async fn provide_values(
             }
         })?;
         provided.into_iter().for_each(|provided| recovered.state.provide(provided));
-        // `of` reports the error.
+        // The function `of` reports this error later.
         if apply_offline(&mut ahead, entry).is_err() {
             break;
         }
@@ -47,7 +49,8 @@ pub(super) async fn provide_values(
     Ok(ahead)
 }
 
-/// The state of a cluster of this member alone; `None` where it is that already. Says what becomes of the others.
+/// Returns the state of a cluster with only this member, or `None` if it is already the only one. Logs the
+/// removal of the other members.
 pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Meta { cluster, member, .. } = *meta;
     if opening.keeps_places {
@@ -80,7 +83,7 @@ pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Resul
     Ok(Some(state))
 }
 
-/// Makes this state the member's, durably.
+/// Durably installs `state` as the member's state.
 pub(super) async fn install(
     mut state: State,
     disk: &Arc<dyn Disk>,

@@ -2,9 +2,10 @@
 //!
 //! Each [`Use`] has a part of the capacity, with two lanes:
 //!
-//! - *In turn*: reservations are granted in the order of a fair queue, so none starves. If the lane is empty, one of any size is granted.
-//! - *Overtaking*: the smallest waiting reservation is granted if it leaves as much free as it takes. Large ones can therefore
-//!   not fill this lane for smaller ones, at any size.
+//! - *In turn*: reservations are granted in the order of a fair queue, so none starves. If the lane is empty,
+//!   one of any size is granted.
+//! - *Overtaking*: the smallest waiting reservation is granted if it leaves as much free as it takes. Large
+//!   ones can therefore not fill this lane for smaller ones, at any size.
 
 use super::Use;
 use crate::admission::queue::{FairQueue, Flow, Ticket};
@@ -21,25 +22,25 @@ pub(super) enum Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Granted(Lane),
-    /// It may have been granted since it last looked.
+    /// The reservation was queued when it was last polled, and may have been granted since.
     Queued(Ticket),
 }
 
 #[derive(Debug, Default)]
 struct Part {
-    /// By `Lane`.
+    /// Indexed by `Lane`.
     used_bytes: [u64; 2],
     queue: FairQueue<()>,
-    /// The same reservations, by size.
+    /// The reservations in `queue`, ordered by size.
     waiting: BTreeMap<(u64, Ticket), Option<Waker>>,
-    /// Those that have yet to learn of their grant.
+    /// Reservations that were granted but have not been polled since.
     granted: BTreeMap<Ticket, Lane>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) capacity_bytes: u64,
-    /// Memory that was taken without asking. The caller updates it before each call.
+    /// Memory that is in use without a reservation. The caller updates this before each call.
     pub(super) unreserved_bytes: u64,
     parts: [Part; Use::ALL.len()],
 }
@@ -110,7 +111,7 @@ impl Ledger {
         Place::Queued(ticket)
     }
 
-    /// The current place of a queued reservation. Until it is granted, `waker` is kept.
+    /// Polls a queued reservation. If it is still waiting, stores `waker`.
     pub(super) fn look(&mut self, purpose: Use, size_bytes: u64, ticket: Ticket, waker: &Waker) -> Place {
         let part = &mut self.parts[purpose as usize];
         if let Some(kept) = part.waiting.get_mut(&(size_bytes, ticket)) {
@@ -119,7 +120,7 @@ impl Ledger {
         part.granted.remove(&ticket).map_or(Place::Queued(ticket), Place::Granted)
     }
 
-    /// Returns granted memory, or withdraws a whole reservation that is queued.
+    /// Releases granted memory, or cancels a whole queued reservation.
     pub(super) fn give_back(&mut self, purpose: Use, size_bytes: u64, place: Place) {
         let part = &mut self.parts[purpose as usize];
         let lane = match place {

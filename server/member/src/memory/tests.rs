@@ -14,7 +14,7 @@ fn is_granted(asked: &mut Reservation) -> bool {
 }
 
 #[test]
-fn a_read_waits_until_another_returns_its_memory() {
+fn read_waits_until_memory_is_released() {
     let account = account(8000);
     let (mut first, mut second) = (account.ask(Use::Sorts, 2000), account.ask(Use::Sorts, 1000));
     assert!(!is_granted(&mut second) && account.is_contended(Use::Sorts));
@@ -42,7 +42,7 @@ fn unreserved_memory_and_a_lower_capacity_make_reservations_wait() {
 }
 
 #[test]
-fn a_request_of_any_size_passes_larger_ones_that_never_end() {
+fn smaller_request_overtakes_stuck_larger_ones() {
     for bulk_bytes in [700, 1000, 15_000, 100_000, 1_000_000, 1 << 30] {
         let account = account(4 << 20);
         let _bulk = Vec::from_iter((0..3000).map(|_| account.ask(Use::Requests, bulk_bytes)));
@@ -55,7 +55,7 @@ fn a_request_of_any_size_passes_larger_ones_that_never_end() {
 }
 
 #[test]
-fn a_connection_does_not_wait_for_the_burst_of_another() {
+fn burst_does_not_block_other_connections() {
     let account = account(8000);
     let ask = |count| {
         let asks = async { Vec::from_iter((0..count).map(|_| account.ask(Use::Requests, 1000))) };
@@ -66,11 +66,11 @@ fn a_connection_does_not_wait_for_the_burst_of_another() {
     assert!(is_granted(&mut own));
 }
 
-/// A model of the account's clients: they arrive, give up, finish, or hold their memory for long.
+/// A model of the account's clients, which arrive, cancel, finish, or hold their memory for a long time.
 struct Clients {
     random: Random,
     account: Arc<Account>,
-    /// With the step of each arrival, and whether it reads slowly.
+    /// Each reservation, the step at which it arrived, and whether its client reads slowly.
     all: Vec<(Reservation, u64, bool)>,
 }
 
@@ -138,7 +138,7 @@ fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
                         clients.sizes(purpose, |place| place == Place::Granted(lane)),
                         ledger.lane_bytes(purpose, lane),
                     );
-                    // A lower capacity takes nothing back, so the bound holds at each grant.
+                    // Lowering the capacity revokes nothing, so the bound holds only at the time of a grant.
                     let is_bounded =
                         sizes.iter().sum::<u64>() <= lane_bytes || lane == Lane::InTurn && sizes.len() == 1;
                     assert!(is_bounded || !granted.contains(&(purpose, Place::Granted(lane))), "{replay}");

@@ -1,4 +1,5 @@
-//! The serving side of the Repair service. It only uses this member's own copy, and never asks a third member.
+//! The server side of the Repair service. It uses only this member's own data, and never queries a third
+//! member.
 
 use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
@@ -41,7 +42,7 @@ impl Donor for Repairer {
                 served = self.respond(request, &responses) => served,
             };
             if let Err(error) = served {
-                // The caller may have left.
+                // The caller may have disconnected.
                 _ = responses.send(Err(error)).await;
             }
         });
@@ -78,7 +79,7 @@ impl Repairer {
                 let report = doctor::report(member, interval_ms.min(*doctor::INTERVALS_MS.end())).await;
                 response.piece = report.encode_to_vec().into();
             }
-            // I26. A witness's empty entries and state must not pass for data either.
+            // I26. A witness's empty entries and state must not be mistaken for data either.
             _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
             _ if member.health().has_conflict => return Err(io::Error::other("it has another history")),
             Wanted::Place(application) => response.placement = Some(self.place(application).await?),
@@ -139,7 +140,8 @@ impl Repairer {
         }
     }
 
-    /// I24: a state that includes every entry that the caller can have acknowledged and that can still be committed.
+    /// I24: a state that includes every entry that the caller can have acknowledged and that can still be
+    /// committed.
     async fn state_after_whole_log(&self) -> io::Result<StateView> {
         let member = self.member.on_behalf_of(Proof::OfTheProcess);
         let before = member.status();

@@ -1,5 +1,5 @@
-//! The exchange of WAL entries at startup. A member that cannot start offers its intact entries while it asks for those
-//! that it lacks, so that members whose WALs are all corrupt repair each other.
+//! Exchanges WAL entries at startup. A member that cannot start offers its intact entries while it requests
+//! those that it lacks, so members can repair each other even if all their WALs are corrupt.
 
 use super::Peers;
 use crate::observation::diagnostics::UNKNOWN_CALLER;
@@ -25,7 +25,7 @@ pub(crate) struct Offer {
     member: MemberId,
     callers: BTreeMap<MemberId, Incarnation>,
     identities: Identities,
-    /// In the order of their indexes.
+    /// Sorted by index.
     entries: Vec<LinkedEntry>,
 }
 
@@ -42,7 +42,8 @@ impl Donor for Offer {
                 probe!("entries_served_before_start");
                 return stream::iter(responses(self.entries.clone(), wanted).map(Ok)).boxed();
             }
-            // An old image may not know the caller, and IDs are public.
+            // Do not authenticate this request: a restored disk image may not list the caller, and IDs are
+            // public.
             Some(Wanted::Status(_)) if request.cluster == self.cluster.0 => {
                 let placement = Some(Placement { member: self.member.0, ..Placement::default() });
                 let response = FetchResponse { placement, ..FetchResponse::default() };
@@ -55,7 +56,7 @@ impl Donor for Offer {
     }
 }
 
-/// Encodes those of the entries that are wanted.
+/// Encodes the entries in the `wanted` range as responses.
 pub(super) fn responses(
     entries: Vec<LinkedEntry>,
     wanted: WantedEntries,
@@ -76,7 +77,8 @@ pub(super) fn responses(
 }
 
 impl Peers {
-    /// Offers the entries to those of the members whose incarnation is known. A witness neither gives nor gets any (I26).
+    /// Offers the entries to the members whose incarnation is known. A witness neither sends nor receives
+    /// entries (I26).
     pub(crate) fn offer(&self, members: &[Member], log: &Fragments) -> Arc<Offer> {
         let identities = Identities::of(members);
         let members = members.iter().filter(|member| !member.id.is_witness() && !self.me.member.is_witness());
@@ -93,11 +95,12 @@ impl Peers {
         offer
     }
 
-    /// Asks all members at once for the entries that the log lacks, and returns it as soon as it is whole.
+    /// Requests the missing entries from all members concurrently, and returns the log as soon as it is
+    /// complete.
     pub(crate) async fn complete(&self, members: &[Member], log: &mut Fragments) -> Option<Suffix> {
         let first_index = log.covered_index().saturating_add(1);
         let wanted = WantedEntries { first_index, last_index: log.suffix()?.base.0 };
-        // The status request that follows reports why a peer fails.
+        // Ignore errors, because the status request that follows reports why a peer fails.
         let from = |peer| {
             let next = |mut responses: Fetched| async move {
                 let response = self.next(&mut responses, self.response_timeout_ms()).await.ok()??;
@@ -123,7 +126,7 @@ mod tests {
     use detcd_engine::raft::{EntryKind, LogEntry};
 
     #[tokio::test]
-    async fn an_offer_serves_the_wanted_entries_to_known_incarnations_only() {
+    async fn offer_serves_entries_only_to_known_incarnations() {
         let entry = |index| LogEntry { index, term: 1, kind: EntryKind::Commands, data: "data".into() };
         let entries: Vec<_> =
             (1..9).map(|index| LinkedEntry { entry: entry(index), previous_term: None }).collect();

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 impl Peers {
-    /// The others in the newest manifest whose header is intact and in the log after it, or else in `--initial-cluster`.
+    /// Returns the other members from the newest manifest with an intact header and the log after it. Falls
+    /// back to `--initial-cluster`.
     pub(crate) async fn known_members(
         &self,
         disk: &dyn Disk,
@@ -40,7 +41,8 @@ impl Peers {
     }
 }
 
-/// The command may have been rejected or replaced. So no address is forgotten, and a removal only ends the member's access.
+/// Applies a logged command to `members`. The command may have been rejected or overwritten, so addresses are
+/// never dropped, and a removal only revokes the member's access.
 fn note(members: &mut BTreeMap<MemberId, Member>, command: Command) {
     match command {
         Command::Attributes(published) => {

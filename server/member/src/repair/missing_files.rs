@@ -1,11 +1,12 @@
-//! Notices files that were removed under a running member, and has them written again from memory.
+//! Detects files that were removed while a member is running, and triggers their rewrite from memory.
 //!
-//! A running member never reads its manifests, its index runs or most of its WAL, so only the next start would miss them.
-//! Listing their directories is cheap, so this does not wait for a scrub. The end of the WAL is checked with them, and a stop
-//! looks for other files that were truncated or replaced.
+//! A running member never reads its manifests, its index runs or most of its WAL, so their loss would
+//! otherwise be noticed only at the next start. Listing their directories is cheap, so this does not wait for
+//! a scrub. The end of the WAL is checked at the same time, and shutdown checks for other files that were
+//! truncated or replaced.
 //!
-//! A member without a peer also writes a checkpoint at its first start and at each stop, so that neither one manifest nor the WAL
-//! is the only copy of anything.
+//! A member without a peer also writes a checkpoint at its first start and at each shutdown, so that no data
+//! exists only in one manifest or only in the WAL.
 
 use crate::clock::next_multiple;
 use crate::disk::DiskError;
@@ -19,19 +20,21 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-/// A start needs one of two snapshots and the log from there on. With two new ones, it needs nothing older.
+/// Startup needs one of the two newest snapshots and the WAL after it, so two new snapshots make all older
+/// files obsolete.
 pub(super) const SNAPSHOTS_KEPT: u8 = 2;
 const CHECK_INTERVAL_MS: u64 = 2000;
-/// Between two requests to replace the same files.
+/// The interval between requests to replace the same files.
 const RETRY_MS: u64 = 30_000;
-/// How long a stop waits for new files, and how often it checks.
+/// How long shutdown waits for new files, and how often it checks.
 const STOP_WAIT_MS: u64 = 12_000;
 const STOP_CHECK_INTERVAL_MS: u64 = 100;
-/// How long one of those checks may take while no file is known to be missing.
+/// The timeout for one check during shutdown, while no file is known to be missing.
 const STOP_CHECK_MS: u64 = 1000;
-/// How long a stop reads files. The end of the WAL comes early, and a large WAL is not read in full.
+/// How long shutdown spends verifying files. The end of the WAL is checked early, and a large WAL is not read
+/// in full.
 const STOP_READ_MS: u64 = 500;
-/// How long a stop waits for a checkpoint, and how often it checks.
+/// How long shutdown waits for a checkpoint, and how often it checks.
 const STOP_CHECKPOINT_MS: u64 = 2000;
 const CHECKPOINT_POLL_MS: u64 = 10;
 
@@ -42,15 +45,15 @@ pub struct MissingFiles {
     files: FilesAtRest,
     /// The files whose replacement was last requested, and when.
     requested: (Vec<PathBuf>, Time),
-    /// What was found corrupt, among the index runs and among the other files. They count as missing until they are replaced.
+    /// The corrupt index runs, and the other corrupt files. They count as missing until they are replaced.
     corrupt_runs: Vec<PathBuf>,
     corrupt_others: Vec<PathBuf>,
-    /// The value files that are being rewritten, or have been, from values that only memory may have.
+    /// The value files that are being or have been rewritten, from values that may exist only in memory.
     rescued_values: BTreeSet<u64>,
 }
 
 impl MissingFiles {
-    /// Nothing happens before `run` or `before_stop`.
+    /// Creates the checker. It does nothing until `run` or `before_stop` is called.
     pub fn new(member: MemberHandle, files: FilesAtRest) -> MissingFiles {
         MissingFiles {
             member,
@@ -62,7 +65,7 @@ impl MissingFiles {
         }
     }
 
-    /// Checks until it is dropped.
+    /// Checks periodically until the future is dropped.
     pub async fn run(&mut self) -> Infallible {
         if self.lone_manifests().await.is_some_and(|names| names.len() == 1) {
             self.member.renew_files(1);
@@ -74,12 +77,14 @@ impl MissingFiles {
             tracing::info!("an index run has no current parity file; writing a new index");
             self.member.report(StorageEvent::IndexCorrupt);
         }
-        // The stamps before the last two checks, if they passed. One is not enough, because timestamps can be as coarse as a second.
+        // The stamps taken before the last two checks, if those passed. One is not enough, because timestamps
+        // can be as coarse as a second.
         let mut passed = [None; 2];
         loop {
             let stamp = self.files.stamp().await;
             if stamp.is_none() || passed != [stamp; 2] {
-                // The member's own writes decide whether it can go on with its disk, and the scrub reports the error.
+                // Ignore errors. The scrub reports them, and the member's own writes determine whether the
+                // disk is usable.
                 let is_whole = self.check().await.unwrap_or(false);
                 passed = [passed[1], stamp.filter(|_| is_whole)];
             }
@@ -87,14 +92,15 @@ impl MissingFiles {
         }
     }
 
-    /// Returns once a start would find all its files, or after a timeout. Memory may have their only copy.
+    /// Waits until all files needed for a restart exist, or until a timeout. Memory may hold the only copy of
+    /// their data.
     pub async fn before_stop(&mut self) {
         self.replace_lost_files().await;
         self.within_checkpoint_time(self.cover_wal()).await;
     }
 
-    /// Call it before the member exits with a disk error. If it has lost its WAL directory, memory has the only copy of the
-    /// writes since the last checkpoint.
+    /// Call this before the member exits with a disk error. If the WAL directory is lost, it writes a
+    /// checkpoint, because memory has the only copy of the writes since the last one.
     pub async fn after_disk_error(&self) {
         let rescue = async {
             if self.lone_manifests().await.is_some()
@@ -122,7 +128,7 @@ impl MissingFiles {
         self.member.members().await.is_some_and(|members| members.len() == 1)
     }
 
-    /// `None` if the member has a peer, or they cannot be listed.
+    /// Lists the manifests of a member without peers. Returns `None` if it has a peer, or if listing fails.
     async fn lone_manifests(&self) -> Option<Vec<SnapshotName>> {
         self.is_alone().await.then_some(())?;
         snapshot_file::list(&*self.files.disk, &self.files.snap).await.ok()
@@ -195,7 +201,8 @@ impl MissingFiles {
         self.member.clock.sleep_until(self.member.clock.now().plus_ms(duration_ms)).await;
     }
 
-    /// Returns whether nothing is missing that memory can replace.
+    /// Checks for lost files and requests their replacement. Returns `true` if no file that can be rewritten
+    /// from memory is missing.
     async fn check(&mut self) -> Result<bool, DiskError> {
         let Some(values) = self.values().await else { return Ok(true) };
         let mut runs = self.member.store.missing_runs(&values).await?;

@@ -1,4 +1,4 @@
-//! The calling side of the Repair service: this member's credentials, and timeouts.
+//! The client side of the Repair service, which adds this member's credentials and applies timeouts.
 
 use crate::clock::Clock;
 use crate::peer::pb::fetch_request::Wanted;
@@ -22,7 +22,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn fetch(&self, peer: &Member, wanted: Wanted) -> Fetched {
-        // It has no data, so whatever it sent would be invented.
+        // A witness has no data, so its response could not be valid.
         if peer.id.is_witness() && matches!(wanted, Wanted::Values(_) | Wanted::Entries(_) | Wanted::State(_))
         {
             return futures_util::stream::iter([Err(io::Error::other("it is a witness"))]).boxed();
@@ -37,7 +37,7 @@ impl Peers {
         self.transport.fetch(peer, request)
     }
 
-    /// For a request with one response.
+    /// Sends a request that has a single response.
     pub(crate) async fn ask(&self, peer: &Member, wanted: Wanted) -> io::Result<FetchResponse> {
         let response = self.next(&mut self.fetch(peer, wanted), self.response_timeout_ms()).await?;
         let response = response.ok_or_else(|| io::Error::other("the call ended without a response"))?;
@@ -62,12 +62,13 @@ impl Peers {
         }
     }
 
-    /// A starting member also has to connect, which can involve DNS lookups at both ends.
+    /// The timeout is longer for a starting member, which also has to connect. That can involve DNS lookups
+    /// at both ends.
     pub(super) fn response_timeout_ms(&self) -> u64 {
         self.timeouts_ms(if self.is_starting { 6 } else { 3 })
     }
 
-    /// This many election timeouts, or seconds if that is longer.
+    /// Returns `count` election timeouts, or `count` seconds if that is longer.
     pub(crate) fn timeouts_ms(&self, count: u64) -> u64 {
         self.election_timeout_ms.max(1000).saturating_mul(count)
     }

@@ -1,7 +1,9 @@
-//! `--auto-rejoin`: a member with an empty data directory asks a running one for a place in the cluster.
+//! `--auto-rejoin`: a member with an empty data directory requests a place in the cluster from a running
+//! member.
 //!
-//! The applicant has no ID or incarnation to show. Its credential is its address: the member calls the peer URLs that the cluster
-//! has registered, and must reach the applicant there. The old member is then known not to run at those URLs (I27).
+//! The applicant has no ID or incarnation, so it is authenticated by its address: the running member calls
+//! the peer URLs that the cluster has registered, and must reach the applicant there. This also proves that
+//! the old member is not running at those URLs (I27).
 
 use super::Repairer;
 use crate::callers::Proof;
@@ -28,7 +30,7 @@ pub struct Applicant {
     pub peer_urls: Vec<String>,
     /// Random, and new for each process.
     pub nonce: u64,
-    /// Of the members. A call makes up to three requests.
+    /// The request timeout of the members. Serving one call takes up to three requests.
     pub request_timeout_ms: u64,
 }
 
@@ -43,7 +45,7 @@ impl Donor for Applicant {
 }
 
 impl Applicant {
-    /// Returns the cluster and the ID to join it with. It waits for as long as that takes.
+    /// Returns the cluster and the ID to join it with. Retries indefinitely.
     pub async fn apply(
         self,
         peers: &[Member],
@@ -59,7 +61,8 @@ impl Applicant {
         (InitialCluster { members, id: ClusterId(placement.cluster) }, MemberId(placement.member))
     }
 
-    /// The calls to all peers share `old_member`, so that the applicant never takes an ID that it has asked another peer to replace.
+    /// The calls to all peers share `old_member`, so that the applicant never takes an ID that it has asked
+    /// another peer to replace.
     async fn apply_to(
         &self,
         peer: &Member,

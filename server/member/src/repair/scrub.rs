@@ -1,12 +1,12 @@
 //! Periodically checks memory and data files for corruption.
 //!
-//! The hashes that members compare are maintained incrementally, so a bit flip in memory does not change them, and
-//! clients would read data that was never written. The reader threads therefore rehash every key version periodically,
-//! in the background.
+//! The hashes that members compare are maintained incrementally, so a bit flip in memory does not change
+//! them, and clients would read data that was never written. The reader threads therefore rehash every key
+//! version periodically, in the background.
 //!
-//! The files are re-read from the device, less often. A corrupt manifest, index run or WAL segment loses no data while memory is intact: the
-//! member writes new ones, and deletes the corrupt file with the others that they make obsolete. A corrupt value file
-//! is rewritten with values from the other members (see `repair`).
+//! The files are re-read from the device, less often. A corrupt manifest, index run or WAL segment loses no
+//! data while memory is intact: the member writes new ones, and deletes the corrupt file with the others that
+//! they make obsolete. A corrupt value file is rewritten with values from the other members (see `repair`).
 
 use super::missing_files::SNAPSHOTS_KEPT;
 use crate::clock::Stopwatch;
@@ -28,10 +28,12 @@ use std::vec::IntoIter;
 #[doc(hidden)]
 pub use super::missing_files::MissingFiles;
 
-/// Without `--corrupt-check-time`, each pause is this many times as long as the check before it, and at least `PAUSE_MS_MIN`.
+/// Without `--corrupt-check-time`, each pause is this many times as long as the check before it, and at least
+/// `PAUSE_MS_MIN`.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS_MIN: u64 = 20_000;
-/// The files are then read at this average rate, which an SD card does not notice, but at least once a day.
+/// Without `--corrupt-check-time`, files are read at this average rate, which is negligible even for an SD
+/// card, but at least once a day.
 const FILE_BYTES_PER_MS: u64 = 16;
 const FILE_PERIOD_MS_MAX: u64 = 24 * 3_600_000;
 /// The most versions that are checked between two pauses.
@@ -39,7 +41,7 @@ const VERIFIED_VERSIONS_MAX: usize = 4096;
 /// Values are checked at about 100 MB/s.
 const VERIFIED_BYTES_PER_MS: usize = 100_000;
 
-/// Checks memory and files at this interval (0: never), and returns when memory is corrupt.
+/// Checks memory and files every `interval_ms` (never if it is 0), and returns when memory is corrupt.
 pub fn damage_found(
     member: MemberHandle,
     files: FilesAtRest,
@@ -48,7 +50,8 @@ pub fn damage_found(
     if interval_ms == 0 { Box::pin(std::future::pending()) } else { run(member, files, Some(interval_ms)) }
 }
 
-/// Like `damage_found`. Without an interval, the checks take at most 2% of the time, whatever the size of the data.
+/// Like `damage_found`. Without an interval, the checks take at most 2% of the time, whatever the size of the
+/// data.
 #[doc(hidden)]
 pub fn run(
     member: MemberHandle,
@@ -72,7 +75,8 @@ pub fn run(
     })
 }
 
-/// With `is_requested`, the operator has set the interval, so the files are always due.
+/// Runs one check. `is_requested` means that the operator has set the interval, so the files are always
+/// checked too.
 async fn check(
     member: &MemberHandle,
     files: &FilesAtRest,
@@ -97,7 +101,7 @@ async fn check(
     Ok(None)
 }
 
-/// Looks once, and has what is damaged replaced.
+/// Checks the files once, and triggers the replacement of damaged ones.
 pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     check_files(member, files, true).await;
 }
@@ -117,7 +121,7 @@ async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: b
     }
     let damaged = match files.damaged().await {
         Ok(damaged) => damaged,
-        // The log's own writes decide whether a member can go on with its disk.
+        // Not fatal, because the WAL's own writes determine whether the disk is usable.
         Err(error) => return tracing::warn!(%error, "failed to check the data directory for corruption"),
     };
     for DamagedFile { path, problem } in &damaged {
@@ -134,7 +138,8 @@ async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: b
     }
 }
 
-/// Checks the index runs, the footers and every kept value. It holds no view while it reads, which can take hours.
+/// Checks the index runs, the footers and every retained value. It holds no view while it reads, which can
+/// take hours.
 async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), RequestError> {
     let runs = member.store.run_paths(member.state().await?.store().values());
     for path in runs {
@@ -161,7 +166,7 @@ async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), R
     Ok(())
 }
 
-/// Holds no view while it pauses.
+/// Verifies the values of `versions`. Holds no view while it pauses.
 async fn check_values(member: &MemberHandle, mut versions: IntoIter<RecordRef>) -> Result<(), RequestError> {
     loop {
         let view = member.state().await?.store().clone();
@@ -170,14 +175,15 @@ async fn check_values(member: &MemberHandle, mut versions: IntoIter<RecordRef>) 
         versions = rest;
         let Some(mut window) = window else { return Ok(()) };
         let pause_ms = 1 + window.iter().map(RecordRef::value_bytes).sum::<usize>() / VERIFIED_BYTES_PER_MS;
-        // The store has each corrupt file rewritten, which finds the values that cannot be repaired.
+        // The store triggers a rewrite of each corrupt file, which finds the values that cannot be repaired.
         member.store.verify_device(view.values(), &mut window).await;
         drop((window, view));
         member.clock.sleep_until(member.clock.now().plus_ms(pause_ms as u64)).await;
     }
 }
 
-/// The next stubs, about a megabyte of values, as far as the view still keeps them. `None` at the end.
+/// Takes the next stubs, about a megabyte of values, and returns those that the view still retains. Returns
+/// `None` at the end.
 fn next_window(versions: &mut IntoIter<RecordRef>, view: &View) -> Option<Vec<RecordRef>> {
     let mut window = vec![versions.next()?];
     let mut size_bytes = window[0].value_bytes();
@@ -191,10 +197,10 @@ fn next_window(versions: &mut IntoIter<RecordRef>, view: &View) -> Option<Vec<Re
     Some(window.iter().filter_map(|stub| kept_put(view, stub.key(), stub.position())).collect())
 }
 
-/// Looks once: whether the versions that this view has give the hash that was kept of them.
+/// Rehashes the versions in `view`, and returns the corruption if the result differs from `expected`.
 ///
 /// # Errors
-/// The member has stopped.
+/// Fails if the member has stopped.
 pub async fn look(
     member: &MemberHandle,
     view: View,

@@ -1,7 +1,7 @@
 //! Checks the snapshots and the WAL segments of a running member for corruption.
 //!
-//! Otherwise bit rot would go unnoticed until the next start, which may be years away. Files are read slowly, in
-//! chunks, to leave disk bandwidth for the WAL.
+//! Otherwise bit rot would go unnoticed until the next start, which may be years away. Files are read slowly,
+//! in chunks, to leave disk bandwidth for the WAL.
 
 use super::data_dir::{Meta, repair_meta};
 use super::snapshot_file::{self, READ_BYTES, SnapshotName};
@@ -15,11 +15,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// Between two pieces: a hundred megabytes a second at most.
+/// The pause between chunks, which limits reads to about 100 MB/s.
 const REST_MS: u64 = 10;
 const PATH_CHECK_INTERVAL_MS: u64 = 1000;
 
-/// A member's files.
+/// Provides access to a running member's files for corruption checks.
 #[derive(Clone, Debug)]
 pub struct FilesAtRest {
     pub(crate) disk: Arc<dyn Disk>,
@@ -28,28 +28,30 @@ pub struct FilesAtRest {
     pub(crate) wal: WalConfig,
     pub(crate) wal_reader: WalReader,
     pub(crate) boot: u32,
-    /// `disk` without the page cache. `wal_reader` uses it too.
+    /// Like `disk`, but bypasses the page cache. `wal_reader` also uses it.
     pub(crate) device: Arc<dyn Disk>,
-    /// The two newest snapshots that any listing has shown.
+    /// The two newest snapshots seen in any directory listing.
     pub(crate) snapshots: Arc<Mutex<Vec<SnapshotName>>>,
 }
 
-/// One that does not hold what was written to it.
+/// A file that is corrupt or missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedFile {
-    /// Which.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What was found.
+    /// A description of the problem.
     pub problem: String,
 }
 
 impl FilesAtRest {
-    /// Returns once the path leads to another directory. A write finds that by itself, but an idle member must not stay ready either.
+    /// Returns once the member or WAL path resolves to a different directory. Writes detect this themselves,
+    /// but an idle member must not stay ready either.
     #[doc(hidden)]
     pub async fn moved(self) -> DiskError {
         loop {
             self.clock.sleep_until(next_multiple(self.clock.now(), PATH_CHECK_INTERVAL_MS)).await;
-            // With `--wal-dir`, a copy of the member's directory leads to the same WAL.
+            // Check the parent too, because with `--wal-dir` a copy of the member's directory links to the
+            // same WAL.
             let checks = self.wal.dir.ancestors().take(2).map(|dir| (dir, self.disk.pin(dir)));
             // Both are queued before the first is awaited, so the disk's thread wakes once.
             for (dir, check) in Vec::from_iter(checks) {
@@ -60,7 +62,8 @@ impl FilesAtRest {
         }
     }
 
-    /// Changes when a file is added, removed or replaced, and when `meta` or the newest segment is written.
+    /// Returns a hash that changes when a file is added, removed or replaced, and when `meta` or the newest
+    /// segment is written.
     pub(crate) async fn stamp(&self) -> Option<u64> {
         let (member, newest) = (self.member_dir(), *self.wal_reader.segments().end());
         let dirs = [member.join("values"), self.snap.clone(), self.wal.dir.clone()];
@@ -69,7 +72,8 @@ impl FilesAtRest {
             .await
     }
 
-    /// Lists the snapshots, and those that are missing. A member removes one only after it has written two newer ones.
+    /// Returns the existing snapshots and the paths of the missing ones. A member removes a snapshot only
+    /// after it has written two newer ones.
     async fn list_snapshots(&self) -> Result<(Vec<SnapshotName>, Vec<PathBuf>), DiskError> {
         let seen = || self.snapshots.lock().expect("no panic while it is held");
         let before = seen().clone();
@@ -98,7 +102,7 @@ impl FilesAtRest {
         Ok((listed, missing))
     }
 
-    /// Lists the WAL's segments, and those that are missing.
+    /// Returns the numbers of the existing WAL segments and the paths of the missing ones.
     async fn list_segments(&self) -> Result<(Vec<u64>, Vec<PathBuf>), DiskError> {
         let before = self.wal_reader.segments();
         let listed = segment_numbers(&self.disk.list(&self.wal.dir).await.context("list", &self.wal.dir)?);
@@ -106,15 +110,16 @@ impl FilesAtRest {
         Ok((listed, missing))
     }
 
-    /// The snapshots and segments that something other than this member has removed.
+    /// Returns the snapshots and WAL segments that were removed externally.
     pub(crate) async fn missing(&self) -> Result<Vec<PathBuf>, DiskError> {
         Ok([self.list_snapshots().await?.1, self.list_segments().await?.1].concat())
     }
 
-    /// Reads all of them. Those that the member removes meanwhile are no loss.
+    /// Reads all snapshots and WAL segments, and returns the damaged ones. Files that the member removes in
+    /// the meantime are ignored.
     ///
     /// # Errors
-    /// A directory cannot be read.
+    /// Fails if a directory cannot be read.
     pub async fn damaged(&self) -> Result<Vec<DamagedFile>, DiskError> {
         let mut damaged = Vec::new();
         self.find_damaged(&mut |file| damaged.push(file)).await.map(|()| damaged)
@@ -161,7 +166,7 @@ impl FilesAtRest {
             .await
     }
 
-    /// The same files through the page cache, for checks that are too frequent for the device.
+    /// Returns a copy that reads through the page cache, for checks that are too frequent for direct I/O.
     pub(crate) fn cached(&self) -> FilesAtRest {
         let wal_reader = self.wal_reader.clone().on(Arc::clone(&self.disk));
         FilesAtRest { wal_reader, device: Arc::clone(&self.disk), ..self.clone() }
@@ -171,7 +176,7 @@ impl FilesAtRest {
         self.snap.parent().expect("the snapshots are in the member's directory")
     }
 
-    /// Also for index runs, which have the same framing.
+    /// Verifies a snapshot or an index run. Both have the same framing.
     pub(crate) async fn check_snapshot(&self, path: &Path) -> Result<(), String> {
         let Some(file) = self.open(path).await? else { return Ok(()) };
         let mut check = SnapshotCheck::default();
@@ -179,7 +184,8 @@ impl FilesAtRest {
         check.finish().map_err(|problem| problem.to_string())
     }
 
-    /// The checksum that the next segment goes on from, where this one is still there.
+    /// Verifies a segment and returns the checksum that the next segment chains from, or `None` if the file
+    /// no longer exists.
     async fn check_segment(
         &self,
         path: &Path,
@@ -196,7 +202,7 @@ impl FilesAtRest {
         reader.finish().map(|whole| Some(whole.chain.checksum())).map_err(|error| error.to_string())
     }
 
-    /// `None` where it is not there any more.
+    /// Returns `None` if the file no longer exists.
     async fn open(&self, path: &Path) -> Result<Option<Arc<dyn File>>, String> {
         match self.device.open(path).await {
             Ok(file) => Ok(Some(file)),
@@ -205,7 +211,7 @@ impl FilesAtRest {
         }
     }
 
-    /// Shows a file to `take`, piece by piece.
+    /// Passes the file's contents to `take`, one chunk at a time.
     async fn read<E: Display>(
         &self,
         file: &dyn File,

@@ -1,4 +1,5 @@
-//! A checkpoint: flush the write buffers, write the manifest, and then rewrite the files that compactions made sparse.
+//! Checkpointing: flushes the write buffers, writes the manifest, and then rewrites the files that
+//! compactions made sparse.
 
 use crate::disk::{Disk, DiskError};
 use crate::readers::{Readers, answering};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 /// The temporary name of this member's own manifests.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 
-/// Writes the manifest of a flushed state, and gives it its name.
+/// Writes the manifest of a flushed state and renames it into place.
 pub(crate) async fn write_manifest(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -28,8 +29,8 @@ pub(crate) async fn write_manifest(
     file.name(name).await.map(drop)
 }
 
-/// Whether a checkpoint of this state frees more than the state has grown. A full member still applies the puts that
-/// the others accept, and would otherwise spend its reserve on them.
+/// Whether a checkpoint of this state frees more space than the state has grown by. A member with a full disk
+/// still applies the puts that other members accept, and would otherwise spend its reserve on them.
 pub(crate) async fn frees_space(store: &ValueStore, state: &StateView) -> bool {
     let unused_bytes = store.unused_bytes().await;
     let has_garbage = reclaimable_bytes(state) >= store.limits().buffer_bytes / 2 || unused_bytes > 0;
@@ -45,7 +46,7 @@ pub(crate) fn is_cleanup_due(store: &ValueStore, state: &StateView, urgency: &Ur
         || Cleanup::begin(state.clone(), file_bytes, urgency.clone()).is_some()
 }
 
-/// Rewrites files of a flushed state, and passes on each update as soon as it is durable.
+/// Rewrites files of a flushed state, and publishes each update as soon as it is durable.
 pub(crate) async fn clean_up(
     store: &Arc<ValueStore>,
     readers: &dyn Readers,
@@ -59,7 +60,7 @@ pub(crate) async fn clean_up(
         Some(cleanup) => plan(cleanup, readers).await,
         None => Vec::new(),
     };
-    // Files without kept values go first, because dropping them takes no space.
+    // Handle files without retained values first, because dropping them needs no free space.
     rewrites.sort_by_key(|rewrite| !rewrite.stubs.is_empty());
     for rewrite in rewrites {
         let takes_space = !rewrite.stubs.is_empty();

@@ -12,9 +12,9 @@
 //!   member.tmp/           an unfinished first start; removed by the next start
 //! ```
 //!
-//! The first start builds and syncs `member.tmp`, then renames it. A `member` directory is therefore always created
-//! complete, and a missing part means data loss. A member that lost its WAL has lost its votes and must not start (raft
-//! §5.1).
+//! The first start builds and syncs `member.tmp`, then renames it. A `member` directory is therefore always
+//! created complete, and a missing part means data loss. A member that lost its WAL has lost its votes and
+//! must not start (raft §5.1).
 
 use super::markers::{Marker, Markers};
 use crate::clock::BoxFuture;
@@ -28,28 +28,28 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What release 0.1.1 writes to `member/snap/db`. Later ones put a socket there.
+/// The contents that release 0.1.1 writes to `member/snap/db`. Later releases put a socket there.
 #[doc(hidden)]
 pub const OLD_PLACEHOLDER: &[u8] =
     b"This directory belongs to detcd. This file holds no data; for a backup, use `etcdctl snapshot save`.\n";
 
-/// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
+/// The format version of the directory, including its WAL and snapshots. Earlier formats are converted.
 pub const FORMAT: u32 = 5;
-/// The state or the WAL may hold a gate.
+/// The name of the marker file which indicates that the state or the WAL may contain a gate.
 #[doc(hidden)]
 pub const GATE_MARKER: &str = Marker::Gate.name();
 const TITLE: &str = "detcd data directory";
 
-/// What the directory says of the member it belongs to.
+/// The contents of `member/meta`: the identity of the member that owns the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// The member.
+    /// The member ID.
     pub member: MemberId,
-    /// Of this directory.
+    /// The incarnation of this directory.
     pub incarnation: Incarnation,
-    /// How often the member has started, this start included.
+    /// The number of times the member has started, including this start.
     pub boot: u32,
 }
 
@@ -59,62 +59,62 @@ pub(crate) fn fingerprint(incarnation: Incarnation) -> u64 {
     u64::from_le_bytes(*Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("it has 32 bytes"))
 }
 
-/// Why a data directory cannot be used. Nothing was written to it.
+/// The reason why a data directory cannot be used. The directory was not modified.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process uses it.
+    /// Another process holds the directory lock.
     #[error("data directory {} is locked by another process; stop that process, or give this \
              member its own --data-dir", dir.display())]
     Locked {
         /// The directory.
         dir: PathBuf,
     },
-    /// etcd's own.
+    /// The directory belongs to etcd.
     #[error("data directory {} belongs to etcd (it contains member/snap/db) and detcd cannot read it; save a \
          snapshot from etcd and restore it into an empty directory (see docs/migration.md#backup-and-restore)", dir.display())]
     EtcdDirectory {
         /// The directory.
         dir: PathBuf,
     },
-    /// Something is there that is not ours, or a part of ours is missing.
+    /// A required part is missing, or the contents do not belong to detcd.
     #[error("data directory {} is incomplete: {missing} is missing; {NEXT_STEP_OF_A_LOSS}", dir.display())]
     Incomplete {
         /// The directory.
         dir: PathBuf,
-        /// Which part.
+        /// The missing part.
         missing: &'static str,
     },
-    /// The description is not readable.
+    /// The metadata file or another data file is corrupt.
     #[error("{} is corrupt: {problem}; {NEXT_STEP_OF_A_LOSS}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         problem: String,
     },
-    /// Of a later release, or damaged just there.
+    /// The format is from a later release, or the format number is corrupt.
     #[error("{} has unsupported format {found}: this release reads formats 1 to {FORMAT}; start the release of detcd that \
          wrote it",
             path.display())]
     Format {
-        /// The file that says so.
+        /// The metadata file.
         path: PathBuf,
-        /// As it says.
+        /// The format number in the file.
         found: u32,
     },
 }
 
-/// A data directory under our lock. Dropped, it closes its disk and is given back when all is done that was asked
-/// of that.
+/// A locked data directory. Dropping it closes its disk, and releases the lock once all pending operations
+/// have completed.
 pub struct DataDir {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// `None` once it is being given back.
+    /// `None` once the lock is being released.
     lock: Option<DirLock>,
-    /// Of a WAL in another directory.
+    /// The path and lock of the WAL, if it is in a separate directory.
     linked_wal: Option<LinkedWal>,
 }
 
@@ -125,12 +125,13 @@ impl std::fmt::Debug for DataDir {
 }
 
 impl DataDir {
-    /// Whether a member ever started in a directory, which is neither made nor locked for that.
+    /// Whether a member has ever started in `dir`. Does not create or lock the directory.
     pub async fn is_begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DataDirError> {
         Ok(list(disk, &dir.join("member")).await?.is_some())
     }
 
-    /// Whether the directory's member has recorded its removal, without locking it. `None` if no member ever started in it.
+    /// Whether the directory's member has recorded its removal, without locking it. `None` if no member ever
+    /// started in it.
     pub(crate) async fn is_removed(disk: &dyn Disk, dir: &Path) -> Result<Option<bool>, DataDirError> {
         Ok(list(disk, &dir.join("member")).await?.map(|names| names.iter().any(|name| name == "removed")))
     }
@@ -144,11 +145,11 @@ impl DataDir {
         parse(&read_all(disk, &dir.join("member/meta")).await.ok()?).ok()?.ok()
     }
 
-    /// Makes the directory if need be and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<DataDir, DataDirError> {
         let new = missing_above(&**disk, dir).await?;
         disk.create_dir(dir).await.context("create", dir)?;
-        // What is acknowledged must not go with the name of a directory above it.
+        // Sync newly created ancestors, because losing one in a crash would lose acknowledged writes.
         for above in new.into_iter().map(parent) {
             sync_ancestor(&**disk, above).await?;
         }
@@ -166,7 +167,7 @@ impl DataDir {
         Ok(data_dir)
     }
 
-    /// As when it is dropped, and waits until it is given back.
+    /// Like dropping the directory, but waits until the lock is released.
     pub async fn release(mut self) {
         self.close().await;
     }
@@ -174,23 +175,23 @@ impl DataDir {
     fn close(&mut self) -> BoxFuture<'static, ()> {
         match (self.lock.take(), self.linked_wal.take()) {
             (Some(lock), None) => self.disk.close(lock),
-            // A successor finds the WAL unlocked once it has the directory.
+            // Release the WAL lock first, so that it is free when the next member locks the directory.
             (Some(lock), Some((_, wal_lock))) => self.disk.close(Box::new((wal_lock, lock))),
             (None, _) => Box::pin(std::future::ready(())),
         }
     }
 
-    /// Where the log is.
+    /// Returns the WAL directory.
     pub fn wal(&self) -> PathBuf {
         self.dir.join("member/wal")
     }
 
-    /// Where the snapshots are.
+    /// Returns the snapshot directory.
     pub fn snap(&self) -> PathBuf {
         self.dir.join("member/snap")
     }
 
-    /// What the directory says; `None` where no member ever started in it.
+    /// Reads the directory's metadata. Returns `None` if no member has ever started in it.
     pub async fn read_meta(&self) -> Result<Option<Meta>, DataDirError> {
         let dir = || self.dir.clone();
         let Some(found) = self.list("member").await? else {
@@ -236,7 +237,7 @@ impl DataDir {
         }
     }
 
-    /// The member was removed from its cluster: it is not to start again.
+    /// Records that the member was removed from its cluster and must not start again.
     pub async fn retire(&self) -> Result<(), DataDirError> {
         Ok(replace(&*self.disk, &self.dir.join("member"), "removed", Vec::new()).await?)
     }
@@ -254,7 +255,7 @@ impl DataDir {
         Markers::read(&*self.disk, &self.member()).await
     }
 
-    /// Takes the WAL of a member that keeps it in another directory. It does nothing until `member/meta` exists.
+    /// Locks and adopts the WAL if it is in a separate directory. Does nothing until `member/meta` exists.
     pub(crate) async fn claim_wal(&mut self) -> Result<(), DiskError> {
         if self.linked_wal.is_none() {
             self.linked_wal = self.disk.find_wal(&self.dir, identity_in).await.context("use", &self.wal())?;
@@ -267,7 +268,8 @@ impl DataDir {
         self.disk.adopt_wal(&self.dir, wal, identity_in).await.context("use", &self.wal())
     }
 
-    /// From now on, the disk fails instead of writing to whatever else appears at these paths.
+    /// Pins the member and WAL directories, so that writes fail if another directory later appears at one of
+    /// these paths.
     pub(crate) async fn pin(&self) -> Result<(), DiskError> {
         for dir in [self.dir.join("member"), self.wal()] {
             self.disk.pin(&dir).await.context("use", &dir)?;
@@ -275,12 +277,14 @@ impl DataDir {
         Ok(())
     }
 
-    /// Finds a directory that cannot be written to when the member starts, not when its log needs the next segment.
+    /// Checks that the WAL and snapshot directories are writable, so that a problem is detected at startup
+    /// instead of at the next segment rotation.
     pub async fn prove_writable(&self) -> Result<(), DataDirError> {
         for dir in [self.wal(), self.snap()] {
             let probe = dir.join("write-probe.tmp");
             match self.disk.create(&probe).await.context("create", &probe) {
-                // A full XFS volume has no room even for an empty file. The member must start, so that clients can free space.
+                // A full XFS volume has no room even for an empty file. The member must start, so that
+                // clients can free space.
                 Err(error) if error.is_no_room() => continue,
                 created => created?,
             };
@@ -289,7 +293,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Counts a start, durably: request ids of two starts must differ.
+    /// Durably increments the boot count, which keeps request IDs unique across restarts.
     pub async fn count_boot(&self, mut meta: Meta) -> Result<Meta, DataDirError> {
         meta.boot = meta.boot.checked_add(1).expect("nobody starts a member four billion times");
         write_meta(&*self.disk, &self.dir.join("member"), &meta).await?;
@@ -297,9 +301,10 @@ impl DataDir {
         Ok(meta)
     }
 
-    /// Lets earlier releases open the directory. Its files must already have that format.
+    /// Records an earlier format in `member/meta`, so that earlier releases can open the directory. Its files
+    /// must already be in that format.
     pub(super) async fn mark_format(&self, meta: &Meta, format: u32) -> Result<(), DataDirError> {
-        // The releases of format 1 would take the directory for etcd's.
+        // Releases that use format 1 would mistake the directory for etcd's.
         if self.has_placeholder().await {
             let path = self.snap().join("db");
             self.disk.remove(&path).await.context("remove", &path)?;
@@ -308,7 +313,8 @@ impl DataDir {
         Ok(replace(&*self.disk, &self.dir.join("member"), "meta", format_as(meta, format)).await?)
     }
 
-    /// Makes the directories of a first start, under a temporary name; answers where its log and its snapshot go.
+    /// Creates the directories for a first start under a temporary name. Returns the WAL directory and the
+    /// snapshot directory.
     pub async fn begin_first_start(&self) -> Result<(PathBuf, PathBuf), DataDirError> {
         let tmp = self.dir.join("member.tmp");
         self.disk.remove(&tmp).await.context("remove", &tmp)?;
@@ -319,7 +325,7 @@ impl DataDir {
         Ok((wal, snap))
     }
 
-    /// What was made under the temporary name becomes the member's directory, in one step.
+    /// Writes the metadata, and atomically renames the temporary directory to `member`.
     pub async fn finish_first_start(&self, meta: &Meta) -> Result<(), DataDirError> {
         let tmp = self.dir.join("member.tmp");
         for part in ["wal", "snap"] {
@@ -334,8 +340,8 @@ impl DataDir {
         synced
     }
 
-    /// Makes the name of the member's directory durable. Every start does: the name may come from a rename whose sync
-    /// failed, and what is acknowledged from here on must not go with it.
+    /// Makes the directory entry of `member` durable. Every start must call this, because the entry may come
+    /// from a rename whose sync failed, and losing it would lose acknowledged writes.
     pub async fn sync_name(&self) -> Result<(), DataDirError> {
         self.disk.sync_dir(&self.dir).await.context("sync", &self.dir)?;
         // The data directory itself may be new as well.
@@ -364,14 +370,15 @@ pub(crate) fn identity_in(meta: &[u8]) -> Option<(Incarnation, u32)> {
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.
 pub(super) async fn repair_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<bool, DiskError> {
     match read_all(disk, &member_dir.join("meta")).await {
-        // Another valid file means that the directory was replaced, and is no longer this member's.
+        // Keep any valid file. If it differs, the directory was replaced and no longer belongs to this
+        // member.
         Ok(found) if matches!(parse(&found), Ok(Ok(_))) => Ok(false),
         Err(error) if !error.is_corruption() && !is_media_error(&error) => Err(error),
         _ => write_meta(disk, member_dir, meta).await.map(|()| true),
     }
 }
 
-/// Where the name of a directory is.
+/// Returns the parent directory, or `.` if the path has none.
 fn parent(dir: &Path) -> &Path {
     match dir.parent() {
         Some(parent) if parent != Path::new("") => parent,
@@ -379,8 +386,8 @@ fn parent(dir: &Path) -> &Path {
     }
 }
 
-/// A directory that this user cannot read (mode 0711 of another user) cannot be opened to sync it. Its owner, not this
-/// process, created the entries in it.
+/// Syncs an ancestor directory, ignoring permission errors. A directory that this user cannot read (mode
+/// 0711, owned by another user) cannot be opened, but this process did not create its entries either.
 async fn sync_ancestor(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     match disk.sync_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -388,7 +395,7 @@ async fn sync_ancestor(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// The directories above this one that are not there yet. The topmost always is.
+/// Returns the ancestors of `dir` that do not exist yet. The topmost one is assumed to exist.
 async fn missing_above<'a>(disk: &dyn Disk, dir: &'a Path) -> Result<Vec<&'a Path>, DataDirError> {
     let mut missing = Vec::new();
     for above in dir.ancestors().skip(1).filter(|above| above.parent().is_some()) {
@@ -418,7 +425,8 @@ fn format_as(meta: &Meta, format: u32) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// `Ok(Err(format))` where it is ours but of another format: the lines after that one are not looked at.
+/// Parses `member/meta`. Returns `Ok(Err(format))` for an unsupported format, without reading the lines after
+/// the format number.
 fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_owned())?;
     let mut lines = text.lines();

@@ -1,8 +1,9 @@
 //! Converts a stopped member's data directory to a format that earlier releases read.
 //!
-//! Each manifest is replaced, then `member/meta` is rewritten, and only then are obsolete files removed. For format 1
-//! the replacement is a snapshot that holds its values. For format 2 it is a manifest with all leases and a new index
-//! run. No earlier format has a history. This release starts from every intermediate state, and the conversion can be repeated.
+//! Each manifest is replaced, then `member/meta` is rewritten, and only then are obsolete files removed. For
+//! format 1 the replacement is a snapshot that holds its values. For format 2 it is a manifest with all
+//! leases and a new index run. No earlier format has a history. This release starts from every intermediate
+//! state, and the conversion can be repeated.
 
 use super::checkpoint::write_manifest;
 use super::data_dir::{DataDir, DataDirError};
@@ -37,7 +38,7 @@ pub enum DowngradeError {
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: SnapshotError,
     },
     /// An earlier release would send data to the witness, or let it lead.
@@ -60,12 +61,13 @@ pub enum DowngradeError {
         path: PathBuf,
         /// An upper bound of the snapshot's size.
         needed_bytes: u64,
-        /// On the directory's file system.
+        /// The free space on the directory's file system.
         free_bytes: u64,
     },
 }
 
-/// Receives the bytes written of the current snapshot or index run, and an upper bound of its size.
+/// A callback that receives the bytes written so far of the current snapshot or index run, and an upper bound
+/// of its size.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
 /// An earlier directory format.

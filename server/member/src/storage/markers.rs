@@ -1,6 +1,8 @@
-//! Empty files in `member/` that record what a member has learned. They belong to the directory's format.
+//! Marker files: empty files in `member/` that record conditions which the member has detected. They are part
+//! of the directory format.
 //!
-//! Each has its own file, because creating one needs no free block, and no other file has to be readable for it.
+//! Each marker is a separate file, because creating one needs no free block and does not depend on any other
+//! file being readable.
 
 use crate::disk::{Context, Disk, DiskError, replace};
 use detcd_engine::cluster::start::Defect;
@@ -18,7 +20,7 @@ pub(crate) enum Marker {
     Gate,
 }
 
-/// The most serious first.
+/// Ordered by decreasing severity.
 const DEFECTS: [Defect; 4] = [Defect::Duplicate, Defect::Conflict, Defect::LostEntries, Defect::NeedsState];
 
 impl Marker {
@@ -34,7 +36,7 @@ impl Marker {
         }
     }
 
-    /// The oldest directory format whose releases respect it. `None` if they may ignore it.
+    /// The oldest directory format whose releases honor this marker. `None` if it is safe to ignore.
     fn format_min(self) -> Option<u32> {
         match self {
             Marker::Defect(Defect::NeedsState) => None,
@@ -53,7 +55,7 @@ impl Marker {
         disk.sync_dir(member_dir).await.context("sync", member_dir)
     }
 
-    /// Each of those that store the evidence, and whether it should exist.
+    /// Returns each marker that stores a part of `evidence`, and whether it should exist.
     pub(crate) fn of(evidence: Evidence) -> [(Marker, bool); 3] {
         [
             (Marker::Defect(Defect::Conflict), evidence.is_isolated),
@@ -63,7 +65,7 @@ impl Marker {
     }
 }
 
-/// Those that exist.
+/// The markers that exist in a directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Markers(Vec<Marker>);
 
@@ -79,7 +81,7 @@ impl Markers {
         self.0.contains(&marker)
     }
 
-    /// The most serious one.
+    /// Returns the most severe defect.
     pub(crate) fn defect(&self) -> Option<Defect> {
         DEFECTS.into_iter().find(|defect| self.has(Marker::Defect(*defect)))
     }
@@ -92,12 +94,12 @@ impl Markers {
         }
     }
 
-    /// One that the releases of this directory format would ignore, but must not.
+    /// Returns a marker that must be honored, but that releases with this directory format would ignore.
     pub(super) fn beyond(&self, format: u32) -> Option<Marker> {
         self.0.iter().copied().find(|marker| marker.format_min() > Some(format))
     }
 
-    /// For a directory that an operator has chosen to continue from.
+    /// Removes all markers except `Gate`. Used when an operator has chosen to continue from this directory.
     pub(crate) async fn acquit(&self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
         for marker in self.0.iter().filter(|marker| **marker != Marker::Gate) {
             marker.remove(disk, member_dir).await?;

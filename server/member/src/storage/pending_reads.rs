@@ -1,4 +1,4 @@
-//! Tracks the reads that are in progress for followers that catch up, so that one that hangs is noticed.
+//! Tracks in-progress reads for followers that are catching up, to detect reads that hang.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,7 +12,7 @@ struct Numbers {
     pending: BTreeSet<u64>,
 }
 
-/// Ends its read when it is dropped.
+/// A guard that marks its read as finished when dropped.
 pub(super) struct PendingRead<'a>(&'a PendingReads, u64);
 
 impl PendingReads {

@@ -1,6 +1,8 @@
-//! I34: copies a member's files before a repair replaces them, unless their history is known to survive.
+//! I34: copies a member's files before a repair replaces them, unless the repair is known to preserve their
+//! history.
 //!
-//! They are copied and not moved, so that a member that is interrupted still has them, and repeats the repair.
+//! The files are copied instead of moved, so that a member that is interrupted still has them and repeats the
+//! repair.
 
 use crate::disk::{Context, Disk, DiskError, read_around_errors};
 use std::io::ErrorKind;
@@ -14,7 +16,7 @@ pub(crate) const PARTS: [&str; 4] = ["snap", "values", "wal", ""];
 #[derive(Debug)]
 pub(crate) struct OldFiles {
     member_dir: PathBuf,
-    /// Relative to it.
+    /// Relative to `member_dir`.
     paths: Vec<PathBuf>,
 }
 
@@ -36,7 +38,8 @@ impl OldFiles {
         Ok(OldFiles { member_dir: member_dir.to_owned(), paths })
     }
 
-    /// Returns the data directory of the copy. A start that fails repeatedly makes only one.
+    /// Copies the files and returns the data directory of the copy. Repeated failed starts make only one
+    /// copy.
     pub(crate) async fn copy(&self, disk: &dyn Disk, boot: u32) -> Result<PathBuf, DiskError> {
         let data_dir = self.member_dir.parent().unwrap_or(&self.member_dir);
         let names = disk.list(data_dir).await.context("list", data_dir)?;
@@ -62,7 +65,8 @@ impl OldFiles {
         Ok(kept)
     }
 
-    /// The manifests and the WAL decide, because an interrupted repair has added other files.
+    /// Whether `copy` already contains these files. Compares only the manifests and the WAL, because an
+    /// interrupted repair may have added other files.
     async fn are_in(&self, disk: &dyn Disk, copy: &Path) -> bool {
         for path in self.paths.iter().filter(|path| path.starts_with("snap") || path.starts_with("wal")) {
             if !are_equal(disk, [&self.member_dir.join(path), &copy.join(path)]).await.unwrap_or(false) {
@@ -75,7 +79,8 @@ impl OldFiles {
     async fn copy_to(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), DiskError> {
         let member_dir = data_dir.join("member");
         for part in PARTS {
-            // A disk with `--wal-dir` would make a link in place of a directory that is named `wal`.
+            // Create and rename, because with `--wal-dir` the disk would create a symlink instead of a
+            // directory named `wal`.
             let (new, dir) = (member_dir.join(format!("new-{part}")), member_dir.join(part));
             disk.create_dir(&member_dir).await.context("create", &member_dir)?;
             if !part.is_empty() {
@@ -106,7 +111,7 @@ async fn are_equal(disk: &dyn Disk, [one, other]: [&Path; 2]) -> Result<bool, Di
 
 pub(crate) async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
     let source = match disk.open(from).await {
-        // No manifest named it.
+        // The file was deleted after it was listed, because no manifest named it.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened.context("open", from)?,
     };
@@ -127,7 +132,7 @@ mod tests {
     use std::fs;
 
     #[tokio::test]
-    async fn an_earlier_copy_counts_only_if_it_has_the_same_data() {
+    async fn earlier_copy_is_reused_only_if_identical() {
         let (dir, disk) = (tempfile::tempdir().unwrap(), RealDisk::start(Metrics::new().disk).unwrap());
         let member = dir.path().join("member");
         fs::create_dir_all(member.join("wal")).unwrap();

@@ -1,12 +1,12 @@
-//! Snapshot files. Each is written under a temporary name, synced and renamed, and then its directory is synced, so a
-//! `.snap` file is always complete. `detcd_engine::snapshot` encodes the contents: a manifest that names files of
-//! `value_store`, or in directory format 1 the whole state.
+//! Snapshot files. Each is written under a temporary name, synced and renamed, and then its directory is
+//! synced, so a `.snap` file is always complete. `detcd_engine::snapshot` encodes the contents: a manifest
+//! that names files of `value_store`, or in directory format 1 the whole state.
 //!
-//! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records its
-//! installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`).
+//! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records
+//! its installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`).
 //!
-//! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup falls back to
-//! the older one and renames the corrupt file (`set_aside`).
+//! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup
+//! falls back to the older one and renames the corrupt file (`set_aside`).
 
 use super::value_store::{StateError, ValueStore};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
@@ -21,27 +21,27 @@ use detcd_engine::storage::named_members;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is read at once.
+/// The size of one read.
 pub(super) const READ_BYTES: usize = 1024 * 1024;
-/// How many snapshots stay.
+/// The number of snapshots to retain.
 const KEPT: usize = 2;
 
-/// Which snapshot a file holds; its name says so.
+/// Identifies a snapshot, and determines its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotName {
-    /// Of the last log entry in it.
+    /// The index of the last log entry in the snapshot.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
 }
 
 impl SnapshotName {
-    /// The name of the file of a snapshot that stands here.
+    /// Returns the name of the snapshot with this metadata.
     pub fn of(meta: &SnapshotMeta) -> SnapshotName {
         SnapshotName { index: meta.index, term: meta.term }
     }
 
-    /// Its path.
+    /// Returns the path of the snapshot file in `dir`.
     pub fn path(self, dir: &Path) -> PathBuf {
         dir.join(format!("{:016x}-{:016x}.snap", self.index, self.term))
     }
@@ -62,19 +62,19 @@ pub enum ReadError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The bytes are not a snapshot.
+    /// The file is not a valid snapshot.
     #[error("snapshot {} is corrupt: {cause}, and no older snapshot is usable with the WAL; {NEXT_STEP_OF_A_LOSS}",
             path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: SnapshotError,
     },
 }
 
 impl ReadError {
-    /// `snapshot` is the file that was being read.
+    /// Converts a `StateError`. `snapshot` is the file that was being read.
     pub(crate) fn of(error: StateError, snapshot: &Path) -> ReadError {
         match error {
             StateError::Disk(error) => ReadError::Disk(error),
@@ -85,7 +85,7 @@ impl ReadError {
     }
 }
 
-/// A snapshot file that is being written. Until `finish` it has another name, and does not count.
+/// Writes a snapshot file. The file has a temporary name, which recovery ignores, until `finish` is called.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
@@ -96,7 +96,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Creates the temporary file. `purpose` tells two writers at one time apart.
+    /// Creates the temporary file. `purpose` distinguishes the files of concurrent writers.
     pub async fn create(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -109,18 +109,18 @@ impl SnapshotWriter {
         Ok(SnapshotWriter { disk: Arc::clone(disk), dir: dir.to_owned(), tmp, file, written: 0 })
     }
 
-    /// Removes what a writer of this purpose has left.
+    /// Removes the temporary file left by a writer with this `purpose`.
     pub async fn remove(disk: &dyn Disk, dir: &Path, purpose: &'static str) -> Result<(), DiskError> {
         let tmp = tmp_path(dir, purpose);
         disk.remove(&tmp).await.context("remove", &tmp)
     }
 
-    /// Bytes taken so far.
+    /// Returns the number of bytes written so far.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Appends a piece.
+    /// Appends bytes to the file.
     pub async fn push(&mut self, piece: Vec<u8>) -> Result<(), DiskError> {
         let length = piece.len() as u64;
         self.file.write_at(self.written, piece).await.context("write", &self.tmp)?;
@@ -128,7 +128,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Writes the manifest of a flushed, paged state and makes it durable. It does not count yet.
+    /// Writes and syncs the manifest of a flushed, paged state. The file keeps its temporary name.
     pub(crate) async fn manifest(mut self, checkpoint: Checkpoint) -> Result<SnapshotTmp, DiskError> {
         let mut pieces = Writer::manifest(checkpoint.meta, checkpoint.state);
         while let Some(piece) = pieces.next_piece() {
@@ -138,19 +138,19 @@ impl SnapshotWriter {
         self.complete().await
     }
 
-    /// Makes its bytes durable. It does not count yet.
+    /// Syncs the file, which keeps its temporary name.
     pub async fn complete(self) -> Result<SnapshotTmp, DiskError> {
         let SnapshotWriter { disk, dir, tmp, file, .. } = self;
         file.sync_data().await.context("sync", &tmp)?;
         Ok(SnapshotTmp { disk, dir, tmp })
     }
 
-    /// Makes it durable and gives it its name.
+    /// Syncs the file and renames it into place.
     pub async fn finish(self, name: SnapshotName) -> Result<(), DiskError> {
         self.complete().await?.name(name).await.map(drop)
     }
 
-    /// Gives it up: nothing is left of it.
+    /// Abandons the snapshot and removes its temporary file.
     pub async fn discard(self) -> Result<(), DiskError> {
         let SnapshotWriter { disk, tmp, .. } = self;
         disk.remove(&tmp).await.context("remove", &tmp)
@@ -161,7 +161,7 @@ fn tmp_path(dir: &Path, purpose: &str) -> PathBuf {
     dir.join(format!("{purpose}.snap.tmp"))
 }
 
-/// A snapshot file that is whole and durable, and has no name yet.
+/// A complete, synced snapshot file that still has its temporary name.
 #[derive(Debug)]
 pub struct SnapshotTmp {
     disk: Arc<dyn Disk>,
@@ -170,7 +170,7 @@ pub struct SnapshotTmp {
 }
 
 impl SnapshotTmp {
-    /// Gives it its name, durably.
+    /// Renames the file into place and syncs the directory.
     pub async fn name(self, name: SnapshotName) -> Result<Named, DiskError> {
         let SnapshotTmp { disk, dir, tmp } = self;
         let path = name.path(&dir);
@@ -179,13 +179,13 @@ impl SnapshotTmp {
         Ok(Named { disk, dir, index: name.index })
     }
 
-    /// Gives it up: nothing is left of it.
+    /// Abandons the snapshot and removes its temporary file.
     pub async fn discard(self) -> Result<(), DiskError> {
         self.disk.remove(&self.tmp).await.context("remove", &self.tmp)
     }
 }
 
-/// A snapshot file that counts.
+/// A snapshot file that has been durably renamed into place.
 #[derive(Debug)]
 pub struct Named {
     disk: Arc<dyn Disk>,
@@ -194,18 +194,18 @@ pub struct Named {
 }
 
 impl Named {
-    /// Removes those that it has made superfluous: see `keep_two`.
+    /// Removes the snapshots that this one has made obsolete. See the function `keep_two`.
     pub async fn keep_two(&self) -> Result<u64, DiskError> {
         keep_two(&*self.disk, &self.dir, self.index).await
     }
 }
 
-/// The members that a snapshot names. Empty unless its header is intact.
+/// Returns the members listed in a snapshot's header, or none if the header is corrupt.
 pub(crate) async fn members(disk: &dyn Disk, path: &Path) -> Vec<Member> {
     named_members(&prefix(disk, path).await)
 }
 
-/// `None` unless the snapshot's header is intact.
+/// Returns the history in a snapshot's header, or `None` if the header is corrupt.
 pub(crate) async fn history(disk: &dyn Disk, path: &Path) -> Option<History> {
     named_history(&prefix(disk, path).await)
 }
@@ -223,9 +223,10 @@ pub async fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotName>, Disk
     Ok(found)
 }
 
-/// Removes what a crash left half written, and makes the names of the others durable: one may have been given by a
-/// rename whose sync failed. Were it to be lost with the power after the log before it was removed, there would be
-/// neither.
+/// Removes temporary files left by a crash, and syncs the directory.
+///
+/// A snapshot may have been renamed by an operation whose sync failed. If a power loss undid that rename
+/// after the WAL segments it covers were removed, the data would be lost.
 pub async fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     for name in disk.list(dir).await.context("list", dir)? {
         if name.ends_with(".tmp") {
@@ -238,9 +239,10 @@ pub async fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     disk.sync_dir(dir).await.context("sync", dir)
 }
 
-/// Removes the snapshots that are newer than this one, durably: the log does not know them. They were received, and the
-/// process ended before the record that they were installed; or somebody else put them there. Were one left, the log
-/// could reach its place later on, and the next start take it for this member's own.
+/// Durably removes the snapshots newer than `than`, which the WAL does not record.
+///
+/// Such a snapshot was either received just before the process exited or copied in externally. If it were
+/// kept, the log could later reach its index, and the next start would mistake it for this member's own.
 pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Result<(), DiskError> {
     let mut newer = list(disk, dir).await?;
     newer.retain(|name| *name > than);
@@ -256,7 +258,7 @@ pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Re
     Ok(())
 }
 
-/// Removes every snapshot but this one, durably.
+/// Durably removes every snapshot except `kept`.
 pub(crate) async fn keep_only(disk: &dyn Disk, dir: &Path, kept: SnapshotName) -> Result<(), DiskError> {
     for name in list(disk, dir).await?.into_iter().filter(|name| *name != kept) {
         let path = name.path(dir);
@@ -265,8 +267,8 @@ pub(crate) async fn keep_only(disk: &dyn Disk, dir: &Path, kept: SnapshotName) -
     disk.sync_dir(dir).await.context("sync", dir)
 }
 
-/// Gives a damaged snapshot a name that does not count, for whoever wants to look at it. Not
-/// synced: a start that finds it under its old name does this again.
+/// Renames a corrupt snapshot so that recovery ignores it but an operator can inspect it. The rename is not
+/// synced, because the next start repeats it if necessary.
 pub async fn set_aside(disk: &dyn Disk, dir: &Path, damaged: SnapshotName) -> Result<(), DiskError> {
     let path = damaged.path(dir);
     let mut aside = path.clone().into_os_string();
@@ -274,8 +276,9 @@ pub async fn set_aside(disk: &dyn Disk, dir: &Path, damaged: SnapshotName) -> Re
     disk.rename(&path, Path::new(&aside)).await.context("rename", &path)
 }
 
-/// Removes all but the newest two snapshots up to `newest`; answers the index of the oldest that stays. Newer ones
-/// are left alone: they were received, and the log may not say yet that they are installed.
+/// Removes all but the newest two snapshots up to index `newest`, and returns the index of the oldest one
+/// that remains. Newer snapshots are kept, because they were received from a leader and the WAL may not
+/// record their installation yet.
 pub async fn keep_two(disk: &dyn Disk, dir: &Path, newest: u64) -> Result<u64, DiskError> {
     let mut counted = list(disk, dir).await?;
     counted.retain(|name| name.index <= newest);
@@ -287,7 +290,7 @@ pub async fn keep_two(disk: &dyn Disk, dir: &Path, newest: u64) -> Result<u64, D
     Ok(counted.get(surplus).map_or(newest, |oldest| oldest.index))
 }
 
-/// Reads a snapshot back, with all its values in memory. Every byte is checked.
+/// Reads a snapshot and loads all its values into memory. Every byte is verified.
 pub async fn read(
     disk: &dyn Disk,
     dir: &Path,
@@ -318,7 +321,7 @@ pub(super) async fn read_with(
         }
         at += piece.len() as u64;
         reader.push(&piece).map_err(damaged)?;
-        // Decoding a large state takes seconds: other tasks of this thread go on meanwhile.
+        // Decoding a large state takes seconds, so let the other tasks on this thread run.
         tokio::task::yield_now().await;
     }
 }

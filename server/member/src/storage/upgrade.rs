@@ -5,8 +5,8 @@
 //! 3. Give the new segment the next number.
 //! 4. Remove the old segments, oldest first.
 //!
-//! Until step 4 ends, the oldest segment has the old version, so the next start runs the migration again. It accepts a
-//! snapshot in either layout, and skips to step 4 if the new segment exists.
+//! Until step 4 ends, the oldest segment has the old version, so the next start runs the migration again. It
+//! accepts a snapshot in either layout, and skips to step 4 if the new segment exists.
 
 use super::data_dir::DataDirError;
 use super::snapshot_file::{self, ReadError, SnapshotName, SnapshotWriter};
@@ -183,7 +183,8 @@ async fn write_segment(
         tail: LogTail::default(),
         segment_bytes: 0,
     };
-    // Every record's checksum depends on the header, which holds the length, so the records are measured first.
+    // Every record's checksum depends on the header, which holds the length, so the records are measured
+    // first.
     let (_, mut measured) = wal::encode_header(&header);
     records.chunks(1).for_each(|record| wal::encode_batch(&mut measured, record, 0, &mut Vec::new()));
     let segment_bytes = measured.end_offset() + wal::CLOSING_BYTES;
@@ -191,7 +192,7 @@ async fn write_segment(
     let file = disk.create(path).await.context("create", path)?;
     let mut written = 0;
     for record in records.chunks(1) {
-        // The file is synced before it is named, so any damage in it is corruption and not a torn write.
+        // The file is synced before it is renamed, so any damage in it is corruption and not a torn write.
         let durable_bytes = chain.end_offset();
         wal::encode_batch(&mut chain, record, durable_bytes, &mut buffer);
         if buffer.len() >= WRITE_BYTES {

@@ -1,7 +1,9 @@
-//! The directory `member/values`: value files and index runs, and the cache in front of them (docs/storage.md).
+//! The directory `member/values`: value files and index runs, and the cache in front of them
+//! (docs/storage.md).
 //!
-//! Files are immutable, and count only while a manifest names them. I23: they are synced, with their directory, before
-//! that manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
+//! Files are immutable, and are part of the durable state only while a manifest names them. I23: they are
+//! synced, with their directory, before that manifest is written. `collect` deletes a file once no manifest
+//! names it and no view uses it.
 
 mod budget;
 mod cache;
@@ -93,14 +95,14 @@ pub(crate) struct ValueStore {
     resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
     checkpointed_bytes: AtomicU64,
-    /// The memory of the member's index at the last survey.
+    /// The memory used by the member's index at the last call to `fit_around`.
     index_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
     pub(crate) memory: Arc<Account>,
     streams: OpenStream,
     pub(crate) stalls: Stalls,
-    /// Set once the member runs.
+    /// Set when the member starts.
     repair: OnceLock<Weak<dyn Repair>>,
     cache: Mutex<ValueCache>,
 }
@@ -131,7 +133,8 @@ impl ValueStore {
         })
     }
 
-    /// Also for a directory that was removed under the running member. It fails if the member's whole directory is gone.
+    /// Creates the directory, or recreates it if it was removed while the member is running. Fails if the
+    /// member's whole directory is gone.
     async fn create_dir(&self) -> Result<(), DiskError> {
         let (dir, parent) = (&self.dir.0, self.snap_dir.parent().unwrap_or(&self.snap_dir));
         self.disk.create_dir(dir).await.context("create", dir)?;
@@ -156,7 +159,8 @@ impl ValueStore {
         let has_room = free_bytes.is_none_or(|free_bytes| free_bytes >= 16 * limits.buffer_bytes);
         for values in names.iter().filter_map(|name| Some(format!("{}.val", name.strip_suffix(".rcv")?))) {
             let Some((number, kind)) = Kind::parse(&values) else { continue };
-            // A receipt without its file is registered too, so that it is collected and its number is not used again.
+            // A receipt without its file is registered too, so that it is collected and its number is not
+            // used again.
             let id = lock(&store.registry).pin(number, kind);
             if has_room && names.binary_search(&values).is_ok() {
                 lock(&store.resumable).push(id);
@@ -196,7 +200,8 @@ impl ValueStore {
         self.checkpointed_bytes.store(charged_bytes(state), Ordering::Relaxed);
     }
 
-    /// How much a state has grown since the last checkpoint, as far as that is not in files yet.
+    /// Returns how much the state has grown since the last checkpoint, limited to the bytes that are not yet
+    /// flushed.
     pub(super) fn growth_bytes(&self, state: &StateView) -> u64 {
         let growth_bytes =
             charged_bytes(state).saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));

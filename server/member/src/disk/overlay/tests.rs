@@ -67,7 +67,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn it_behaves_like_a_real_disk_and_changes_nothing(calls in prop::collection::vec(call(), 0..20)) {
+    fn overlay_matches_real_disk_and_leaves_lower_unchanged(calls in prop::collection::vec(call(), 0..20)) {
         let real: Arc<dyn Disk> = Arc::new(RealDisk::start(Metrics::new().disk).unwrap());
         let (overlay, inspected, changed) = (Overlay::on(Arc::clone(&real)), populated(), populated());
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {

@@ -1,23 +1,25 @@
-//! The words of the trait `Disk`, held against a disk. The real disk is asked here, the simulator's by the same file in
-//! `sim/core/src/disk.rs`: so the simulated disk leaves open what the trait leaves open, and nothing that it promises.
+//! Contract tests for the `Disk` trait. They run against both the real disk and the simulated one
+//! (`sim/core/src/disk.rs`), to check that the simulation varies the behavior that the trait leaves
+//! unspecified and upholds everything that it guarantees.
 
 use crate::disk::{Disk, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What every file system of today writes at once, whole or not.
+/// The unit that file systems write atomically.
 const SECTOR_BYTES: usize = 512;
 
 /// A machine with an empty directory.
 pub trait Machine {
-    /// Where that is.
+    /// Returns the empty directory.
     fn dir(&self) -> PathBuf;
-    /// The disk of the next boot. The one before was closed, or the machine has failed since.
+    /// Returns the disk for the next boot. The previous disk must have been closed, or the machine must have
+    /// crashed.
     fn boot(&self) -> Arc<dyn Disk>;
 }
 
-/// All that holds without a crash.
+/// Checks all guarantees that do not involve a crash.
 pub async fn every_sentence_holds(machine: &dyn Machine) {
     let (disk, root) = (machine.boot(), machine.dir());
     let dir = |name: &str| root.join(name);
@@ -35,7 +37,7 @@ async fn list(disk: &dyn Disk, dir: &Path) -> Vec<String> {
     disk.list(dir).await.unwrap()
 }
 
-/// A file with these bytes, neither synced nor its name durable.
+/// Creates a file with these bytes, without syncing it or its directory.
 async fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Arc<dyn File> {
     let file = disk.create(path).await.unwrap();
     file.write_at(0, bytes.to_vec()).await.unwrap();
@@ -48,10 +50,10 @@ async fn read(disk: &dyn Disk, path: &Path) -> Vec<u8> {
 
 async fn directories(disk: &dyn Disk, dir: &Path) {
     disk.create_dir(&dir.join("above/below")).await.unwrap();
-    assert_eq!(list(disk, dir).await, ["above"], "those above it are made, too");
+    assert_eq!(list(disk, dir).await, ["above"], "parents are created too");
     write(disk, &dir.join("above/file"), b"kept").await;
     disk.create_dir(&dir.join("above")).await.unwrap();
-    assert_eq!(list(disk, &dir.join("above")).await, ["below", "file"], "one that exists is left alone");
+    assert_eq!(list(disk, &dir.join("above")).await, ["below", "file"], "an existing directory is unchanged");
     for name in ["z", "B", "a.tmp", "a"] {
         write(disk, &dir.join(name), b"").await;
     }
@@ -76,7 +78,7 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     assert_eq!(file.length().await.unwrap(), 0);
     assert_eq!(file.read_at(0, 10).await.unwrap(), b"");
     file.write_at(4, b"abc".to_vec()).await.unwrap();
-    assert_eq!(file.read_at(0, 100).await.unwrap(), b"\0\0\0\0abc", "beyond the end, if need be");
+    assert_eq!(file.read_at(0, 100).await.unwrap(), b"\0\0\0\0abc", "a write extends the file");
     file.write_at(5, b"XY".to_vec()).await.unwrap();
     assert_eq!(file.length().await.unwrap(), 7);
     assert_eq!(file.read_at(5, 1).await.unwrap(), b"X");
@@ -86,12 +88,12 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     file.done_reading().await.unwrap();
     assert_eq!(read(disk, &path).await, b"\0\0\0\0aXY", "a second handle reads the same");
     let emptied = disk.create(&path).await.unwrap();
-    assert_eq!(emptied.length().await.unwrap(), 0, "one that exists is emptied");
+    assert_eq!(emptied.length().await.unwrap(), 0, "an existing file is truncated");
     emptied.preallocate(10_000).await.unwrap();
     assert_eq!(emptied.length().await.unwrap(), 10_000);
     assert_eq!(emptied.read_at(0, 20_000).await.unwrap(), vec![0; 10_000]);
     emptied.write_at(9_999, b"e".to_vec()).await.unwrap();
-    assert_eq!(emptied.length().await.unwrap(), 10_000, "the space was there");
+    assert_eq!(emptied.length().await.unwrap(), 10_000, "the length is unchanged");
     assert_eq!(list(disk, dir).await, ["file"]);
 }
 
@@ -102,7 +104,7 @@ async fn calls_that_nobody_awaits(disk: &dyn Disk, dir: &Path) {
         drop(file.write_at(u64::from(number % 7), vec![number; 3]));
     }
     drop(file.sync_data());
-    // Those of 93 to 99 are the last ones: they begin at 2 to 6, then at 0 and 1.
+    // Writes 93 to 99 are the last ones. They start at offsets 2 to 6, and then at 0 and 1.
     assert_eq!(file.read_at(0, 100).await.unwrap(), [98, 99, 99, 99, 95, 96, 97, 97, 97]);
 }
 
@@ -112,7 +114,7 @@ async fn renames(disk: &dyn Disk, dir: &Path) {
     write(disk, &dir.join("a"), b"of a").await;
     write(disk, &dir.join("b"), b"of b, which is longer").await;
     disk.rename(&dir.join("a"), &dir.join("b")).await.unwrap();
-    assert_eq!(read(disk, &dir.join("b")).await, b"of a", "in place of a file of that name");
+    assert_eq!(read(disk, &dir.join("b")).await, b"of a", "a rename replaces the destination");
     disk.rename(&dir.join("old"), &dir.join("new")).await.unwrap();
     assert_eq!(list(disk, dir).await, ["b", "new"]);
     assert_eq!(read(disk, &dir.join("new/inside")).await, b"inside");
@@ -144,7 +146,7 @@ async fn locks(disk: &dyn Disk, dir: &Path) {
     drop(disk.lock(dir).await.unwrap());
 }
 
-/// Each time the next boot has the lock and finds what the last one asked for before it closed, and no more.
+/// Checks that the next boot can take the lock, and sees exactly the operations issued before `close`.
 async fn closing(machine: &dyn Machine, first: Arc<dyn Disk>, dir: &Path) {
     first.create_dir(dir).await.unwrap();
     let mut disk = first;
@@ -171,7 +173,8 @@ async fn closing(machine: &dyn Machine, first: Arc<dyn Disk>, dir: &Path) {
     }
 }
 
-/// The lock, as soon as the boot before has given it back: where nobody waits for that, it may take a while.
+/// Takes the lock, retrying until the previous boot has released it. That can take a while if `close` was not
+/// awaited.
 async fn locked(disk: &dyn Disk, dir: &Path) -> crate::disk::DirLock {
     for _ in 0..100_000 {
         match disk.lock(dir).await {
@@ -179,26 +182,26 @@ async fn locked(disk: &dyn Disk, dir: &Path) -> crate::disk::DirLock {
             Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}"),
         }
     }
-    panic!("the lock of {} is never given back", dir.display());
+    panic!("the lock of {} was never released", dir.display());
 }
 
-/// What of all that the trait leaves open a crash left.
+/// The outcome of a crash for each behavior that the trait leaves unspecified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Left {
-    /// A new file is there whose directory was not synced.
+    /// A new file exists although its directory was not synced.
     pub new_name: bool,
-    /// A file has its new name, which was not synced.
+    /// An unsynced rename survived.
     pub renamed: bool,
-    /// A file is there that was removed, which was not synced.
+    /// A file still exists after an unsynced removal.
     pub removed: bool,
-    /// The first sector of an unsynced write is there.
+    /// The first sector of an unsynced write survived.
     pub first_sector: bool,
-    /// The second one is.
+    /// The second sector of that write survived.
     pub second_sector: bool,
 }
 
-/// What was synced survives a crash, and what was not is there whole, or as before, or not at all. `crash` ends the first
-/// boot.
+/// Checks that synced changes survive a crash, and that each unsynced change survives completely or not at
+/// all. `crash` ends the first boot.
 pub async fn what_was_synced_survives(machine: &dyn Machine, crash: impl FnOnce()) -> Left {
     let (disk, dir) = (machine.boot(), machine.dir());
     let path = |name: &str| dir.join(name);
@@ -234,7 +237,7 @@ pub async fn what_was_synced_survives(machine: &dyn Machine, crash: impl FnOnce(
     let replaced = read(&*disk, &path("replaced")).await;
     assert!(
         replaced == old || replaced == new,
-        "the old file or the new one, each with what was synced of it"
+        "expected the synced contents of either the old or the new file"
     );
     if has("new") {
         assert_eq!(read(&*disk, &path("new")).await, new);

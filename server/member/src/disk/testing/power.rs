@@ -1,6 +1,6 @@
-//! A disk in memory that keeps the words of the trait `Disk` and promises nothing beyond them: its power can fail before any
-//! change, and any call can fail. What a crash may leave is remembered as the disk is used, so that one life of a member is
-//! tried with every moment at which the power could have failed.
+//! An in-memory disk that provides only the guarantees of the `Disk` trait. Power can fail before any change,
+//! and any call can fail. The disk records every possible crash state as it is used, so one run of a member
+//! tests a power loss at every point.
 
 mod handles;
 
@@ -12,14 +12,14 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The directories of a disk, and its files with their bytes.
+/// The contents of a disk by path: a file's bytes, or `None` for a directory.
 pub type Tree = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-/// How much a crash keeps of what was not synced.
+/// Which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
     Nothing,
-    /// Later changes can survive where earlier ones did not.
+    /// Only the last change, because later changes can survive without earlier ones.
     Last,
     All,
 }
@@ -37,10 +37,10 @@ impl Kept {
     }
 }
 
-/// Names that are given to files and directories, or taken away, in one step.
+/// Directory entries that are added or removed atomically.
 type Renaming = Vec<(String, Option<usize>)>;
 
-/// A file or a directory, whatever it is called.
+/// An inode: a file or directory, independent of its name.
 #[derive(Clone, Debug, Default)]
 struct Node {
     is_dir: bool,
@@ -49,7 +49,7 @@ struct Node {
     renamings: Vec<Renaming>,
     bytes: Vec<u8>,
     durable_bytes: Vec<u8>,
-    /// Where was written since the last sync, with the number of each write.
+    /// The ranges written since the last sync, each with its write's sequence number.
     written: Vec<(u64, Range<usize>)>,
 }
 
@@ -96,17 +96,18 @@ fn apply(names: &mut BTreeMap<String, usize>, renaming: &Renaming) {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The first one is the root.
+    /// The first node is the root.
     nodes: Vec<Node>,
     locked: BTreeSet<PathBuf>,
     writes: u64,
     calls: Vec<String>,
     fails_at: Option<usize>,
     is_stuck: bool,
-    /// For all files together; `None`: without end.
+    /// The total capacity for all files. `None` means unlimited.
     room_bytes: Option<usize>,
     acknowledged: u64,
-    /// What a crash could have left, with how much was acknowledged at the first and at the last time when it could.
+    /// Each possible crash state, with the acknowledgement count at the first and the last time it was
+    /// possible.
     left: BTreeMap<Tree, (u64, u64)>,
     is_remembering: bool,
 }
@@ -118,7 +119,7 @@ impl State {
         for (path, bytes) in tree {
             let (is_dir, bytes) = (bytes.is_none(), bytes.clone().unwrap_or_default());
             let node = state.add(Node { is_dir, durable_bytes: bytes.clone(), bytes, ..Node::default() });
-            let (dir, name) = state.place(path).expect("a directory comes before what is in it");
+            let (dir, name) = state.place(path).expect("a directory precedes its entries");
             dir.names.insert(name.clone(), node);
             dir.durable_names.insert(name, node);
         }
@@ -137,9 +138,9 @@ impl State {
         })
     }
 
-    /// The directory in which a path ends, and the name there.
+    /// Returns the parent directory and the file name of `path`.
     fn place(&mut self, path: &Path) -> io::Result<(&mut Node, String)> {
-        let dir = self.find(path.parent().expect("nobody renames the root"))?;
+        let dir = self.find(path.parent().expect("the path is not the root"))?;
         Ok((&mut self.nodes[dir], name(path)))
     }
 
@@ -153,7 +154,7 @@ impl State {
         made
     }
 
-    /// Whether a file can be made so long.
+    /// Fails if there is no space to extend a file to `length`.
     fn has_room(&self, node: usize, length: usize) -> io::Result<()> {
         let Some(room) = self.room_bytes else { return Ok(()) };
         let used: usize = self.left(Kept::All, Kept::All).values().flatten().map(Vec::len).sum();
@@ -176,7 +177,7 @@ impl State {
         tree
     }
 
-    /// The power could fail here.
+    /// Records the states that a power loss at this point could leave.
     fn remember(&mut self) {
         if !self.is_remembering {
             return;
@@ -194,7 +195,7 @@ fn name(path: &Path) -> String {
     path.file_name().expect("it has a name").to_string_lossy().into_owned()
 }
 
-/// A machine whose disk this is.
+/// A simulated machine with an in-memory disk.
 #[derive(Clone, Debug)]
 pub struct Machine(Arc<Mutex<State>>);
 
@@ -208,7 +209,7 @@ impl super::contract::Machine for Machine {
 }
 
 impl Machine {
-    /// With this on its disk, durably.
+    /// Creates a machine whose disk durably contains `tree`.
     pub fn with(tree: &Tree) -> Machine {
         Machine(Arc::new(Mutex::new(State::with(tree))))
     }
@@ -217,30 +218,31 @@ impl Machine {
         Arc::new(PowerDisk { machine: self.clone(), is_closed: Arc::default() })
     }
 
-    /// What is there after a crash now.
+    /// Returns the contents that a crash would leave at this point.
     pub fn left(&self, names: Kept, bytes: Kept) -> Tree {
         self.lock().left(names, bytes)
     }
 
-    /// The power fails now.
+    /// Simulates a power loss.
     pub fn crash(&self, kept: Kept) {
         let mut state = self.lock();
         *state = State::with(&state.left(kept, kept));
     }
 
-    /// From now on it is remembered what a crash could leave.
+    /// Starts recording possible crash states.
     pub fn remember(&self) {
         self.lock().is_remembering = true;
     }
 
-    /// Whatever a crash could have left since then, with how much was acknowledged at the first and at the last such time.
+    /// Returns all recorded crash states, each with the acknowledgement count at the first and the last time
+    /// it was possible.
     pub fn left_at_any_time(&self) -> BTreeMap<Tree, (u64, u64)> {
         let mut state = self.lock();
         state.remember();
         std::mem::take(&mut state.left)
     }
 
-    /// One thing more that must not be lost.
+    /// Counts an acknowledged operation, which a crash must not lose.
     pub fn acknowledge(&self) {
         self.lock().acknowledged += 1;
     }
@@ -249,12 +251,12 @@ impl Machine {
         self.lock().acknowledged
     }
 
-    /// All that was asked of the disk, in order.
+    /// Returns all calls made to the disk, in order.
     pub fn calls(&self) -> Vec<String> {
         self.lock().calls.clone()
     }
 
-    /// The call of this number fails.
+    /// Makes the call with this index fail.
     pub fn fail_at(&self, call: usize) {
         self.lock().fails_at = Some(call);
     }
@@ -268,19 +270,19 @@ impl Machine {
         state.nodes[state.find(path).unwrap()].bytes.clone()
     }
 
-    /// Changes a file behind the back of whoever uses the disk.
+    /// Overwrites a file directly, bypassing the `Disk` interface.
     pub fn write(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.lock();
         let node = state.find(path).unwrap();
         state.nodes[node].bytes = bytes;
     }
 
-    /// How much all files together may hold.
+    /// Sets the total capacity for all files.
     pub fn has_room_for(&self, bytes: Option<usize>) {
         self.lock().room_bytes = bytes;
     }
 
-    /// No call is answered any more.
+    /// Simulates a hung disk, whose calls never complete.
     pub fn get_stuck(&self) {
         self.lock().is_stuck = true;
     }

@@ -1,4 +1,4 @@
-//! Judges what a command has found. These functions do no I/O.
+//! Evaluates the findings of a recovery command. These functions do no I/O.
 
 use super::{Peer, Target};
 use crate::config::listed;
@@ -55,7 +55,7 @@ pub(super) fn can_start(
     }
 }
 
-/// The directory's cluster knows the configured peer URLs as those of another member.
+/// Returns a risk if the configured peer URLs belong to a different member of the directory's cluster.
 pub(super) fn misplaced(target: &Target, found: &Summary) -> Option<Risk> {
     let stored = found.cluster.members.get(&found.member)?;
     let configured =
@@ -79,7 +79,7 @@ pub(super) fn is_recovered(found: &Summary) -> bool {
         && !found.cluster.members.values().any(|other| other.id != found.member && other.has_started())
 }
 
-/// Beginning a history beside a member that may be running.
+/// Returns the risk of beginning a new history while another member may be running.
 pub(super) fn beside(peers: &[(Url, Peer)]) -> Option<Risk> {
     let remedy = "if it has a quorum or was already recovered, run `detcd recover join` here; otherwise stop it first. --force \
                   skips this check";
@@ -87,7 +87,8 @@ pub(super) fn beside(peers: &[(Url, Peer)]) -> Option<Risk> {
     risk("another member is running", remedy).filter(|_| may_run)
 }
 
-/// The cluster could neither grow nor be backed up, and the members that have those values would be replaced.
+/// Returns a risk if values are unreadable. The cluster could then neither grow nor be backed up, and the
+/// members that have those values would be replaced.
 pub(super) fn unreadable(count: Result<u64, String>) -> Option<Risk> {
     let remedy = "choose another member, or start this one beside another so that it repairs its values. If no other is left, see \
                   docs/storage.md#salvage";
@@ -106,7 +107,7 @@ fn are_split(one: &InitialCluster, other: &InitialCluster) -> bool {
     one.id != other.id || !one.members.values().any(is_shared)
 }
 
-/// The membership as each running peer knows it. Fails unless they are one cluster.
+/// Returns the membership that each running peer reports. Fails unless they all belong to one cluster.
 pub(super) fn one_cluster(peers: &[(Url, Peer)]) -> Result<Vec<&InitialCluster>, &'static str> {
     let running =
         peers.iter().filter_map(|(_, peer)| if let Peer::Runs(it) = peer { Some(it) } else { None });
@@ -120,14 +121,15 @@ pub(super) fn one_cluster(peers: &[(Url, Peer)]) -> Result<Vec<&InitialCluster>,
     }
 }
 
-/// Whether the directory is still that of a member. A peer that missed a quorum recovery lists the old ID, so all must agree.
+/// Whether the directory's member still belongs to the cluster. A peer that missed a quorum recovery lists
+/// the old ID, so all must agree.
 pub(super) fn is_member(found: &Summary, clusters: &[&InitialCluster]) -> bool {
     let lists =
         |it: &&InitialCluster| !are_split(it, &found.cluster) && it.members.contains_key(&found.member);
     !(found.is_removed || found.has_lost_entries) && clusters.iter().all(lists)
 }
 
-/// Setting aside a directory whose history has been compared with each peer's.
+/// Returns the risk of setting this directory aside, given how its history compares with each peer's.
 pub(super) fn left_behind(found: &Summary, comparisons: &[Comparison]) -> Option<Risk> {
     let first_missing = comparisons
         .iter()

@@ -19,7 +19,8 @@ fn whole_ms(duration: Duration) -> u64 {
 }
 
 impl Recovery<'_> {
-    /// Gives this member an empty directory and a place in the running cluster. Each of its two waits takes at most `timeout`.
+    /// Gives this member an empty directory and a place in the running cluster. `timeout` applies separately
+    /// to the wait for a peer and the wait for the place.
     pub fn join(&self, timeout: Duration) -> Outcome<'_> {
         Box::pin(async move {
             let found = self.found.as_ref().ok();
@@ -34,7 +35,8 @@ impl Recovery<'_> {
             }
             self.require_nothing_lost(&clusters).await?;
             let (cluster, place) = self.find_place(&clusters).await?;
-            // A restored cluster needs this member's vote before it can commit anything, including a replacement.
+            // A restored cluster needs this member's vote before it can commit anything, including a
+            // replacement.
             let applies = clusters.iter().flat_map(|it| it.members.values()).any(Member::has_started);
             if is_member && !applies {
                 return Err(
@@ -82,7 +84,8 @@ impl Recovery<'_> {
         Ok(peers)
     }
 
-    /// A restored cluster has another ID, and is meant to lack later writes.
+    /// Checks that the cluster has all of this member's entries. A restored cluster is exempt: it has another
+    /// ID, and is expected to lack later writes.
     async fn require_nothing_lost(&self, clusters: &[&InitialCluster]) -> Result<(), Box<dyn Error>> {
         let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else { return Ok(()) };
         let members =
@@ -115,7 +118,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Asks for a replacement as `--auto-rejoin` does. The cluster calls back, so this listens on the peer URLs meanwhile.
+    /// Requests a replacement as `--auto-rejoin` does. The cluster calls back, so this listens on the peer
+    /// URLs in the meantime.
     async fn apply(
         &self,
         cluster: &InitialCluster,

@@ -15,21 +15,22 @@ use std::collections::BTreeSet;
 
 /// A verified backup, as the first state of a new cluster.
 ///
-/// The cluster's ID must be random. All its members vote, so restoring on several of them cannot yield two quorums.
+/// The cluster's ID must be random. All its members vote, so restoring on several of them cannot yield two
+/// quorums.
 pub struct Founding<'a> {
-    /// How messages name the backup.
+    /// Describes the backup in messages.
     pub description: String,
-    /// Those of the cluster that it was saved from.
+    /// The members of the cluster that the backup was taken from.
     pub saved_members: Vec<Member>,
     pub saved_revision: i64,
     pub cluster: InitialCluster,
     pub me: MemberId,
     pub state: State,
-    /// Unless the state holds them.
+    /// The values, unless `state` already holds them.
     pub values: Option<ValueChunks<'a>>,
 }
 
-/// How far to advance a backup's revision, so that no client has seen the result.
+/// Returns how far to advance a backup's revision, so that it exceeds any revision that a client has seen.
 pub fn default_bump(recovery: &Recovery<'_>, saved_revision: i64) -> u64 {
     let known = recovery.found.as_ref().map_or(0, |found| found.revision).max(saved_revision);
     known.abs_diff(saved_revision) + revision_jump(known, unix_secs())
@@ -80,7 +81,9 @@ impl Recovery<'_> {
         })
     }
 
-    /// The first member of a grown cluster may be configured with no other. A backup that lacks this member is being cloned.
+    /// Checks that the backup's members are stopped, because the first member of a cluster that has grown may
+    /// not list them in its configuration. If the backup does not include this member, the restore is a
+    /// clone, and running members only cause a warning.
     async fn require_saved_members_stopped(&self, saved: &[Member]) -> Result<(), String> {
         let (own, others): (BTreeSet<Url>, _) =
             urls_of(saved.iter()).into_iter().partition(|url| self.target.advertised_urls.contains(url));

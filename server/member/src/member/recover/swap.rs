@@ -8,8 +8,8 @@
 //! <wal-dir>/recovered-TIME/               the successor's WAL, with --wal-dir
 //! ```
 //!
-//! The commit point is the rename of the successor to `member`. The next start or command undoes a swap that was interrupted before it, and
-//! completes one that was interrupted after it.
+//! The commit point is the rename of the successor to `member`. The next start or command undoes a swap that
+//! was interrupted before it, and completes one that was interrupted after it.
 
 use super::{Host, Target};
 use crate::clock::unix_secs;
@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 /// The marker of an unfinished restore.
 pub const RESTORING: &str = "restoring";
-/// The marker that holds the leases of a restored member.
+/// The marker that keeps the leases of a restored member from expiring.
 pub const STANDBY: &str = "standby";
 const STAGING: &str = "recover.tmp";
 
@@ -42,12 +42,12 @@ pub struct Swap<'a> {
     pub staged: Target,
     host: &'a dyn Host,
     target: &'a Target,
-    /// It has no WAL directory, and is never closed.
+    /// A disk without `--wal-dir`, which is never closed.
     disk: Arc<dyn Disk>,
 }
 
-/// Installs the successor that `build` creates, or leaves no member if it creates none. Also returns where the old member is
-/// now, if there was one.
+/// Installs the successor that `build` creates, or leaves no member if it creates none. Also returns where
+/// the old member is now, if there was one.
 pub async fn replace<T>(
     host: &dyn Host,
     target: &Target,
@@ -76,14 +76,15 @@ pub async fn replace<T>(
         Ok((built, swap.commit(dir.join(format!("replaced-{time}"))).await?))
     };
     let swapped = swapped.await;
-    // The next start or command repeats what fails here.
+    // If this cleanup fails, the next start or command retries it.
     if settle(&*swap.disk, dir).await.is_ok() {
         _ = swap.remove_staged().await;
     }
     swapped
 }
 
-/// `--auto-rejoin`: installs a member that joins with this ID. Returns where the old one is now, if there was one.
+/// `--auto-rejoin`: installs a member that joins with this ID. Returns where the old one is now, if there was
+/// one.
 pub async fn rejoin(
     host: &dyn Host,
     target: &Target,
@@ -93,7 +94,7 @@ pub async fn rejoin(
 }
 
 impl Swap<'_> {
-    /// For one operation on the successor.
+    /// Returns the dependencies for one operation on the successor.
     pub fn deps(&self) -> Result<Deps, Box<dyn Error>> {
         self.host.deps(self.staged.wal_dir.as_deref())
     }
@@ -124,7 +125,7 @@ impl Swap<'_> {
     pub(super) async fn copy_member(&self) -> Result<(), Box<dyn Error>> {
         let (dir, disk) = (&self.target.data_dir, self.host.deps(self.target.wal_dir.as_deref())?.disk);
         let (from, to) = (dir.join("member"), self.staged.data_dir.join("member"));
-        // As in a start, the link may still lead to the WAL that this one was copied or moved from.
+        // As at startup, the link may still point to the WAL's location from before a copy or move.
         let linked = disk.find_wal(dir, identity_in).await.context("use", &from.join("wal"))?;
         if let Some((wal, _)) = &linked {
             disk.adopt_wal(dir, wal, identity_in).await.context("use", wal)?;
@@ -157,7 +158,8 @@ impl Swap<'_> {
         create_dir(&*self.disk, &self.staged.data_dir).await
     }
 
-    /// The staging directory never holds the old member, so this deletes only what a recovery has written.
+    /// Removes the staging directory. It never holds the old member, so this deletes only files that a
+    /// recovery has written.
     async fn remove_staged(&self) -> Result<(), DiskError> {
         // Removing a member's own directory also removes the WAL that it links to.
         let staged = &self.staged.data_dir;
@@ -187,7 +189,8 @@ impl Swap<'_> {
     }
 }
 
-/// Makes the visible member durable. A command that was killed may have installed it without a sync.
+/// Makes the current `member` directory durable, because a command that was killed may have installed it
+/// without a sync.
 pub(super) async fn confirm(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
     let _lock = lock(disk, dir).await?;
     disk.sync_dir(dir).await.context("sync", dir)?;
@@ -196,7 +199,7 @@ pub(super) async fn confirm(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirEr
 
 /// Runs before each start. Fails if the directory must not be used.
 pub async fn prepare_start(disk: &dyn Disk, dir: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
-    // The start reports a directory that cannot be read.
+    // Ignore an unreadable directory, which the start itself reports.
     let found = names(disk, dir).await.unwrap_or_default();
     if found.iter().any(|name| is_swap(name)) {
         confirm(disk, dir).await?;
@@ -214,7 +217,8 @@ pub(super) fn unfinished_restore(dir: &Path) -> String {
     )
 }
 
-/// The data directory that has the member which a start would use, and whether a restore is unfinished. Writes nothing.
+/// Returns the data directory of the member that a start would use, and whether a restore is unfinished.
+/// Writes nothing.
 pub(super) async fn locate(disk: &dyn Disk, dir: &Path) -> Result<(PathBuf, bool), DiskError> {
     let found = names(disk, dir).await?;
     let has = |wanted: &str| found.iter().any(|name| name == wanted);
@@ -246,7 +250,7 @@ async fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// They were the old member's.
+/// Removes the markers, which belong to the old member.
 async fn remove_markers(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     for path in [STANDBY, RESTORING].map(|name| dir.join(name)) {
         disk.remove(&path).await.context("remove", &path)?;
@@ -303,7 +307,7 @@ async fn lock(disk: &dyn Disk, dir: &Path) -> Result<DirLock, DataDirError> {
     }
 }
 
-/// A missing directory has none.
+/// Lists a directory. A missing directory is treated as empty.
 async fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, DiskError> {
     match disk.list(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),

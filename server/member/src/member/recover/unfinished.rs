@@ -1,6 +1,7 @@
 //! I37: keeps a member from starting in a directory whose restore has not finished.
 //!
-//! A member that finds no data founds a new cluster, so a restore first leaves a marker. Its removal is the commit point.
+//! A member that finds no data founds a new cluster, so a restore first leaves a marker. Its removal is the
+//! commit point.
 
 use super::swap::{STANDBY, has_member, rename};
 use crate::disk::{Context, Disk, DiskError};
@@ -11,7 +12,8 @@ use std::path::Path;
 
 pub use super::swap::RESTORING as MARKER;
 
-/// The writes of `detcd restore`, in a directory that is empty or has the marker. `create` writes the member, with another disk.
+/// Performs the writes of `detcd restore` in a directory that is empty or has the marker. `create` writes the
+/// member, using its own disk.
 pub async fn restore(
     disk: &dyn Disk,
     dir: &Path,
@@ -19,13 +21,13 @@ pub async fn restore(
 ) -> Result<(), Box<dyn Error>> {
     mark(disk, dir).await?;
     if has_member(disk, dir).await? {
-        // An earlier release ignores the marker.
+        // An earlier release ignores the marker, so a member may have started here.
         if DataDir::peek(disk, dir).await.is_none_or(|meta| meta.boot > 0) {
             let remedy = "choose a different --data-dir, or move it away";
             return Err(format!("a member has started in data directory {}; {remedy}", dir.display()).into());
         }
         probe!("interrupted_restore_discarded");
-        // The next member's creation removes it from there, with its WAL.
+        // Creating the next member removes `member.tmp` and its WAL.
         rename(disk, &dir.join("member"), &dir.join("member.tmp")).await?;
     }
     remove(disk, dir, STANDBY).await?;

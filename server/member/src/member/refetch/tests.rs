@@ -89,7 +89,7 @@ impl Transport for LatePeer {
 }
 
 #[tokio::test]
-async fn a_peer_that_has_just_started_supplies_entries_instead_of_its_state() {
+async fn newly_started_peer_supplies_entries_instead_of_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::start(Metrics::new().disk).expect("a thread"));
     let peers = Peers {

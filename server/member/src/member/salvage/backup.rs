@@ -1,4 +1,4 @@
-//! A backup from which a salvage takes what the directory has lost.
+//! A backup from which a salvage recovers data that the directory has lost.
 
 use detcd_engine::bbolt::{ReadError, Reader, Source};
 use detcd_engine::etcd_file::{Contents, ImportError, ValueLookup};
@@ -16,10 +16,10 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a file of this length, without its checksum.
+    /// Opens a backup. `length` is the file's length without its checksum.
     ///
     /// # Errors
-    /// It is damaged or cannot be read.
+    /// Fails if the file is corrupt or cannot be read.
     pub fn open<S>(file: S, length: u64) -> Result<Backup, String>
     where
         S: Source<Error: fmt::Display> + Clone + Send + Sync + 'static,
@@ -31,12 +31,12 @@ impl Backup {
         Ok(Backup { state, load: Box::new(move |stub| values.load(stub).map_err(explain)) })
     }
 
-    /// Its newest revision.
+    /// Returns the backup's newest revision.
     pub fn revision(&self) -> i64 {
         self.state.store().revision()
     }
 
-    /// Its compacted revision.
+    /// Returns the backup's compacted revision.
     pub fn compacted_revision(&self) -> i64 {
         self.state.store().compacted_revision()
     }

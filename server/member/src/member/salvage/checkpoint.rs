@@ -15,15 +15,16 @@ use std::sync::Arc;
 
 pub(super) struct Readable {
     pub(super) state: State,
-    /// The intact part of the log after it.
+    /// The intact part of the log after `state`.
     pub(super) log: Suffix,
-    /// The segment in which that ends early.
+    /// The corrupt or missing segment at which `log` was cut short.
     pub(super) corrupt_segment: Option<PathBuf>,
-    /// The first index run that is damaged, and what was made of the index without it.
+    /// The first damaged index run, and the fidelity of the index that was rebuilt without it.
     pub(super) reindexed: Option<(PathBuf, Fidelity)>,
 }
 
-/// Prefers an older checkpoint with a whole index and log to a newer one whose index must be rebuilt.
+/// Finds the newest readable checkpoint. An older one with an intact index and log is preferred to a newer
+/// one whose index must be rebuilt.
 pub(super) async fn newest_readable(
     disk: &Arc<dyn Disk>,
     store: &Arc<ValueStore>,
@@ -50,7 +51,8 @@ pub(super) async fn newest_readable(
             Ok(read) => read,
             Err(ReadError::Disk(error)) => return Err(error.into()),
             Err(error) => {
-                // The second way explains what the first could not get past.
+                // Prefer the error from reindexing the newest checkpoint, which explains why it is
+                // unrecoverable.
                 first_error =
                     first_error.filter(|_| !reindexes || Some(&name) != names.last()).or(Some(error));
                 continue;

@@ -1,7 +1,7 @@
-//! Continues a salvage behind WAL entries that are lost.
+//! Continues a salvage past lost WAL entries.
 //!
-//! The later entries then meet another state and other revisions than they did, so their compares can have other results. That is
-//! why the operator must ask for it.
+//! The later entries are then applied to a different state, at different revisions, so their compares can
+//! have different results. The operator must therefore request this explicitly.
 
 use crate::disk::{Disk, DiskError};
 use crate::storage::wal::{self, WalConfig};
@@ -12,17 +12,17 @@ use detcd_engine::storage::may_have_made;
 use detcd_engine::wal::repair::{Fragments, LogPosition};
 use std::collections::BTreeMap;
 
-/// What a salvage does at a lost WAL entry.
+/// How a salvage handles a lost WAL entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnLostEntry {
-    /// The result is a state that the member has had.
+    /// Stop at the lost entry. The result is a state that the member once had.
     Stop,
-    /// It also applies the intact entries that follow.
+    /// Skip the lost entry, and apply the intact entries that follow.
     Skip,
 }
 
-/// The intact entries after a position that have commands, in order.
+/// Returns the intact entries with commands after a position, in order.
 pub(super) async fn later_entries(
     disk: &dyn Disk,
     wal: &WalConfig,
@@ -43,11 +43,13 @@ pub(super) async fn later_entries(
     Ok(entries)
 }
 
-/// How many of the entries a backup holds: those up to the first that may have made its last change.
+/// Returns how many of the entries a backup contains: those up to the first that may have made its last
+/// change.
 pub(super) fn archived_entries(entries: &[LogEntry], backup: &View) -> usize {
     let last_change = backup.history_from(backup.revision()).next();
     let first = last_change.and_then(|change| entries.iter().position(|entry| may_have_made(entry, change)));
-    // If the entry of that change is lost, this is a later one that repeats it, and the backup lacks the writes between the two.
+    // If the entry that made the change is lost, the match is a later entry that repeats it, and the backup
+    // lacks the writes in between.
     let first = first.filter(|at| has_last_put(backup, &entries[..*at]));
     // The backup may end between the commands of an entry.
     let is_single =

@@ -1,4 +1,5 @@
-//! The values that the WAL still holds from before the checkpoint. A salvage takes a lost value from there if its hash matches.
+//! The values that the WAL still holds from before the checkpoint. A salvage takes a lost value from there if
+//! its hash matches.
 
 use crate::disk::{Disk, DiskError};
 use crate::storage::wal::{self, WalConfig};
@@ -9,7 +10,8 @@ use detcd_engine::request::{PutRequest, PutValue, Txn, TxnOp};
 use detcd_engine::wal::repair::Fragments;
 use std::collections::BTreeMap;
 
-/// Only the newest puts of a key are tried, so that a key with many lost versions does not take quadratic time.
+/// Only the newest puts of a key are tried, so that a key with many lost versions does not take quadratic
+/// time.
 const CANDIDATES_MAX: usize = 256;
 
 /// The values of each key, oldest first.

@@ -1,4 +1,5 @@
-//! Sizes the memory account, the cache and the windows of streamed responses to what the index leaves of the budget.
+//! Sizes the memory account, the cache and the windows of streamed responses to fit the part of the budget
+//! that the index does not use.
 
 use super::{Dir, Kind, ValueStore, WINDOW_BYTES, lock};
 use crate::disk::Disk;
@@ -12,12 +13,13 @@ use std::sync::atomic::Ordering;
 const WINDOW_BYTES_MIN: u64 = 4 * 1024;
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Counts as a streamed response until it is dropped.
+/// A guard that counts as an open streamed response until it is dropped.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenStream(Arc<()>);
 
 impl ValueStore {
-    /// Estimates the budget that a state needs, from the first bytes of its manifest. `None` if a file is unreadable.
+    /// Estimates the memory budget that a state needs, from the first bytes of its manifest. Returns `None`
+    /// if a file is unreadable.
     pub(crate) async fn estimate_budget(disk: &dyn Disk, snap_dir: &Path, prefix: &[u8]) -> Option<u64> {
         let mut estimate = BudgetEstimate::new(named_revisions(prefix)?.1);
         for run in named_files(prefix).ok()??.runs {
@@ -30,7 +32,7 @@ impl ValueStore {
         Some(estimate.budget_bytes())
     }
 
-    /// Returns the new limits.
+    /// Changes the memory budget and returns the new limits.
     pub(crate) fn set_budget(&self, memory_bytes: u64) -> Limits {
         let limits = self.limits().resized(memory_bytes);
         self.memory.set_limits(limits);
@@ -39,7 +41,7 @@ impl ValueStore {
         limits
     }
 
-    /// Called about twice a second.
+    /// Resizes the account and the cache for the state's current memory use. Called about twice a second.
     pub(crate) fn fit_around(&self, state: &State) {
         let (index_bytes, buffered_bytes) = (used_index_bytes(state), state.values().buffered_bytes());
         self.memory.set_capacity(self.limits().account_bytes(index_bytes, buffered_bytes));
@@ -47,13 +49,14 @@ impl ValueStore {
         self.resize_cache();
     }
 
-    /// Whether a second index of this size exceeds the budget, and would gain much by the release of the first.
+    /// Whether a second index of this size exceeds the budget, and releasing the current index would free a
+    /// significant amount.
     pub(super) fn lacks_room_for_index(&self, size_bytes: u64) -> bool {
         size_bytes > self.memory.capacity_bytes()
             && self.index_bytes.load(Ordering::Relaxed) > self.limits().account_bytes_min
     }
 
-    /// The cache gives way to reservations.
+    /// Limits the cache to the memory that is not reserved.
     pub(crate) fn resize_cache(&self) {
         let size_bytes = self.limits().cache_bytes.min(self.memory.free_bytes());
         let cache = &mut lock(&self.cache).records;
@@ -62,7 +65,7 @@ impl ValueStore {
         }
     }
 
-    /// The most values that one read may hold at once.
+    /// The maximum size of the values that one read may hold at once.
     pub(crate) fn read_bytes_max(&self) -> u64 {
         self.limits().read_bytes_max(self.memory.capacity_bytes())
     }
@@ -71,13 +74,13 @@ impl ValueStore {
         self.streams.clone()
     }
 
-    /// The values that one streamed response may hold. Windows shrink instead of waiting, because a client that stops
-    /// reading never returns its window.
+    /// The maximum size of the values that one streamed response may hold. Windows shrink instead of waiting
+    /// for memory, because a client that stops reading never releases its window.
     pub(crate) fn window_bytes(&self) -> usize {
         self.share_bytes(Arc::strong_count(&self.streams.0)).min(WINDOW_BYTES)
     }
 
-    /// What each of this many streams may hold.
+    /// The number of bytes that each stream may hold if `streams` are open.
     pub(crate) fn share_bytes(&self, streams: usize) -> usize {
         usize::try_from(self.memory.share_bytes(streams).max(WINDOW_BYTES_MIN)).unwrap_or(usize::MAX)
     }

@@ -5,9 +5,9 @@ use detcd_engine::mvcc::{RecordRef, View};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-/// Sizes the cache's table.
+/// Used to size the cache's hash table.
 const TYPICAL_RECORD_BYTES: u64 = 4096;
-/// Less growth is not worth a sweep.
+/// The minimum growth that triggers a sweep.
 const SWEEP_BYTES_MIN: u64 = 256 * 1024;
 
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ impl Weighter<(i64, u32), RecordRef> for BySize {
 }
 
 pub(super) struct ValueCache {
-    /// By position, which identifies a version on every member and across snapshots.
+    /// Keyed by position, which identifies a version on every member and across snapshots.
     pub(super) records: Cache<(i64, u32), RecordRef, BySize>,
     /// The store's revision and the size after the last sweep.
     swept: (i64, u64),
@@ -34,7 +34,8 @@ impl ValueCache {
 }
 
 impl ValueStore {
-    /// Whether the caller must run `sweep_cache`. A sweep waits for a quarter of growth, so its cost per insertion is constant.
+    /// Whether the caller must run `sweep_cache`. A sweep is due after 25% growth, so its amortized cost per
+    /// insertion is constant.
     pub(crate) fn begin_cache_sweep(&self, revision: i64) -> bool {
         let mut cache = lock(&self.cache);
         let ((swept_revision, swept_bytes), size_bytes) = (cache.swept, cache.records.weight());
@@ -46,8 +47,8 @@ impl ValueStore {
         is_due
     }
 
-    /// Removes the versions that were replaced or deleted. Otherwise keys that change all the time would fill the cache, however
-    /// few they are.
+    /// Evicts the versions that were replaced or deleted. Otherwise even a few frequently updated keys would
+    /// fill the cache.
     pub(crate) fn sweep_cache(&self, view: &View) {
         let cached = Vec::from_iter(lock(&self.cache).records.iter().map(|(_, record)| record.clone()));
         for record in cached.into_iter().filter(|record| record.mod_revision() <= view.revision()) {
@@ -67,7 +68,7 @@ mod tests {
     use detcd_engine::request::LeaseId;
 
     #[test]
-    fn a_sweep_removes_exactly_the_replaced_versions() {
+    fn sweep_evicts_only_replaced_versions() {
         let (values, mut store) = (ValueStore::unused_by_test(), Store::new());
         lock(&values.cache).records.set_capacity(1 << 30);
         for key in ["constant", "changing", "changing", "changing"] {

@@ -8,16 +8,17 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-/// The header and the file list are at the start of a manifest, and usually within this.
+/// The size of the first read of a manifest, which usually covers its header and file list.
 const PREFIX_BYTES: usize = 64 * 1024;
 
 impl ValueStore {
-    /// The numbers of the files that no view uses. They never come into use again.
+    /// Returns the numbers of the files that no view uses. Such a file is never used again.
     pub(crate) fn unused(&self) -> Vec<u64> {
         lock(&self.registry).unused()
     }
 
-    /// The size of those files. One that cannot be measured has probably just been deleted.
+    /// Returns the total size of the unused files. Errors are ignored, because the file has probably just
+    /// been deleted.
     pub(crate) async fn unused_bytes(&self) -> u64 {
         let mut total_bytes = 0;
         for number in self.unused() {
@@ -28,10 +29,12 @@ impl ValueStore {
         total_bytes
     }
 
-    /// Deletes those of `unused` that no manifest names, and returns the others. `unused` must be determined first: a
-    /// file is in use until the manifest that names it has its name.
+    /// Deletes the files in `unused` that no manifest names, and returns the rest. `unused` must be
+    /// determined before the manifests are read, because a file is in use until the manifest that names it is
+    /// renamed into place.
     ///
-    /// Deletes nothing and returns `None` if a manifest is corrupt, because an operator may want to salvage its files.
+    /// Deletes nothing and returns `None` if a manifest is corrupt, because an operator may want to salvage
+    /// its files.
     pub(crate) async fn collect(&self, unused: &[u64]) -> Result<Option<Vec<u64>>, DiskError> {
         if unused.is_empty() {
             return Ok(Some(Vec::new()));
@@ -61,7 +64,7 @@ impl ValueStore {
         Ok(Some(kept))
     }
 
-    /// `None` if the manifest is corrupt.
+    /// Returns the files that a manifest names, or `None` if it is corrupt.
     pub(super) async fn named_by(&self, path: &Path) -> Result<Option<FileList>, DiskError> {
         let file = match self.disk.open(path).await {
             // A checkpoint has removed it since the directory was listed.

@@ -1,4 +1,4 @@
-//! What is known to be corrupt in the value files, and the error for a value that could not be repaired.
+//! Tracks known corruption in the value files, and defines the error for a value that could not be repaired.
 
 use super::lock;
 use crate::disk::DiskError;
@@ -12,19 +12,19 @@ use std::sync::{Arc, Mutex};
 
 /// Bounds the memory and the retries when a whole disk is unreadable.
 const VERSIONS_MAX: usize = 4096;
-/// Errors show this much of a key.
+/// The maximum length of a key in an error message.
 const KEY_BYTES_MAX: usize = 256;
 
-/// Finds values elsewhere after a read has failed.
+/// Recovers values from other sources after a read has failed.
 pub(crate) trait Repair: Send + Sync + fmt::Debug {
-    /// Loads as many of the stubs as possible. The error is about the first that is left.
+    /// Loads as many of the stubs as possible. The error describes the first one that could not be loaded.
     fn recover<'a>(self: Arc<Self>, stubs: Vec<&'a mut RecordRef>) -> BoxFuture<'a, Result<(), Unreadable>>;
 
-    /// Has a value file rewritten.
+    /// Reports a corrupt value file, so that it is rewritten.
     fn file_is_corrupt(self: Arc<Self>, number: u64, error: &DiskError);
 }
 
-/// Why a value could not be loaded, in ascending order of what is known.
+/// The reason why a value could not be loaded. Later variants are more informative and take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
     /// No member has a good copy.
@@ -77,7 +77,7 @@ impl fmt::Display for Unreadable {
 #[derive(Debug, Default)]
 struct Known {
     files: BTreeSet<u64>,
-    /// By position, with the time of the first failure.
+    /// Keyed by position, with the time of the first failure.
     versions: BTreeMap<(i64, u32), (RecordRef, Time)>,
     /// The lost value that apply is waiting for.
     blocking: Option<RecordRef>,
@@ -87,14 +87,14 @@ struct Known {
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     known: Mutex<Known>,
-    /// A copy for the request path.
+    /// Whether `known.versions` is non-empty, so that the request path needs no lock.
     has_versions: AtomicBool,
-    /// The start could read an index run only with its parity file.
+    /// Set if startup needed a parity file to read an index run.
     pub(crate) has_corrupt_run: AtomicBool,
 }
 
 impl Damage {
-    /// Returns whether that is news.
+    /// Records a corrupt file. Returns `true` if it was not already recorded.
     pub(crate) fn add_file(&self, number: u64) -> bool {
         lock(&self.known).files.insert(number)
     }
@@ -107,7 +107,7 @@ impl Damage {
         lock(&self.known).files.remove(&number);
     }
 
-    /// Returns when the value first failed.
+    /// Records an unreadable value, and returns the time of its first failure.
     pub(crate) fn add_version(&self, stub: &RecordRef, now: Time) -> Time {
         let versions = &mut lock(&self.known).versions;
         if versions.len() < VERSIONS_MAX {
@@ -131,7 +131,7 @@ impl Damage {
         lock(&self.known).versions.len()
     }
 
-    /// Whether the member is in the *damaged* state.
+    /// Whether the member is *damaged*: it has values that it can neither read nor fetch from a peer.
     pub(crate) fn has_versions(&self) -> bool {
         self.has_versions.load(Ordering::Relaxed)
     }

@@ -1,5 +1,6 @@
-//! Loads the values of stubs from the write buffers, the cache or the value files. Every value that is read from a file
-//! is verified against the hash in its stub. One that cannot be read is left to the member's `Repair`.
+//! Loads the values of stubs from the write buffers, the cache or the value files. Every value that is read
+//! from a file is verified against the hash in its stub. One that cannot be read is left to the member's
+//! `Repair`.
 
 use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
@@ -17,20 +18,20 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::task::yield_now;
 
-/// Values this close in a file are read together.
+/// Values that are at most this far apart in a file share one read.
 const GAP_BYTES_MAX: u64 = 4096;
-/// The values that are read at once, and that a streamed response holds.
+/// The size of the values that are read at once, and that a streamed response holds.
 pub(crate) const WINDOW_BYTES: usize = 1024 * 1024;
 /// Reads are issued in batches of this many, which run in parallel.
 const BATCH_READS: usize = 64;
-/// The same for apply, which waits for the slowest batch.
+/// The batch size for apply, which waits for the slowest batch.
 const URGENT_BATCH_READS: usize = 4;
 
-/// Whether values that are read from files enter the cache.
+/// Whether values that are read from files are added to the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caching {
     Fill,
-    /// For scans, which would evict everything else.
+    /// Used by scans, which would otherwise evict everything else.
     Bypass,
 }
 
@@ -51,7 +52,7 @@ struct Span {
     stubs: Range<usize>,
 }
 
-/// How many of the first records fill a window.
+/// Returns the number of leading records that fill one window.
 pub(crate) fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> usize {
     window_len_within(records, WINDOW_BYTES)
 }
@@ -88,7 +89,7 @@ impl ValueStore {
         loaded.map(|loaded| *record = loaded).is_some()
     }
 
-    /// Provides a state that no engine owns with the values that its next entry needs, and returns them.
+    /// Loads the values that `entry` needs into a state that is not owned by an engine, and returns them.
     pub(crate) async fn prepare(
         self: &Arc<Self>,
         state: &mut State,
@@ -174,7 +175,7 @@ impl Loader {
         self.load(writer.upcoming().iter_mut().collect()).await
     }
 
-    /// The next bytes of that snapshot.
+    /// Returns the next chunk of a snapshot of this loader's view.
     pub(crate) async fn next_piece(&self, writer: &mut Writer) -> Result<Option<Vec<u8>>, DiskError> {
         self.load_upcoming(writer).await?;
         Ok(writer.next_piece())
@@ -189,7 +190,7 @@ pub(super) struct Files<'a> {
     pub(super) is_urgent: bool,
 }
 
-/// The first error of each file, by its number. `None` stands for values that are in no file.
+/// The first error of each file, keyed by file number. `None` is the key for values that are in no file.
 pub(crate) type Failures = BTreeMap<Option<u64>, DiskError>;
 
 impl Files<'_> {
@@ -207,7 +208,7 @@ impl Files<'_> {
         let mut rest = located.as_mut_slice();
         while !rest.is_empty() {
             let (window, later) = rest.split_at_mut(window_len(rest.iter().map(|(_, stub)| &**stub)));
-            // A bad sector fails a whole read, but not the values beside it.
+            // A bad sector fails a whole read, so retry its values individually.
             let retries = self.read_spans(spans(window), window, &mut failures).await;
             let singles = retries.into_iter().map(|at| Span::of(window[at].0, window[at].1, at)).collect();
             self.read_spans(singles, window, &mut failures).await;
@@ -216,7 +217,8 @@ impl Files<'_> {
         failures
     }
 
-    /// Returns the stubs of the failed reads that served more than one.
+    /// Reads the spans. Returns the indexes of the stubs to retry: those of failed reads that covered more
+    /// than one stub.
     async fn read_spans(
         self,
         spans: Vec<Span>,
@@ -287,7 +289,7 @@ fn corruption(stub: &RecordRef, location: Location) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
-/// `stubs` are sorted by location.
+/// Groups nearby stubs into spans. `stubs` must be sorted by location.
 fn spans(stubs: &[(Location, &mut RecordRef)]) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     for (at, (location, stub)) in stubs.iter().enumerate() {

@@ -29,11 +29,12 @@ const FOOTER_BYTES_MAX: u64 = 1 << 28;
 /// The values of a restored state, from `ValuePass`.
 pub(crate) type ValueChunks<'a> = &'a mut (dyn Iterator<Item = io::Result<FlushChunk>> + Send);
 
-/// What to do about a corrupt file that a manifest names.
+/// How to handle a corrupt file that a manifest names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnCorruption {
     Fail,
-    /// Search a value file for its values, or read an index run with its parity file, and note it in `Damage`.
+    /// Scan a value file for its values, or restore an index run from its parity file, and record the
+    /// corruption in `Damage`.
     Recover,
 }
 
@@ -69,14 +70,15 @@ fn corrupt(path: &Path, at: u64, problem: impl ToString) -> StateError {
     }
 }
 
-/// Bytes that the device cannot read are as lost as corrupt ones.
+/// Treats a media error as corruption, because the bytes are lost in both cases.
 fn read_result(read: io::Result<Vec<u8>>, path: &Path, at: u64) -> Result<Vec<u8>, StateError> {
     let classify =
         |error: DiskError| if is_media_error(&error) { corrupt(path, at, error.cause) } else { error.into() };
     read.context("read", path).map_err(classify)
 }
 
-/// For a first state, which this process has verified.
+/// Converts an error from writing the first state. Panics on corruption, because this process has already
+/// verified that state.
 fn disk_error(error: StateError) -> DiskError {
     match error {
         StateError::Disk(error) => error,
@@ -95,7 +97,7 @@ async fn read_manifest(disk: &dyn Disk, path: &Path) -> Result<(Reader, FileList
     Ok((reader, files))
 }
 
-/// A snapshot that is being decoded, with its values going to new files.
+/// A snapshot that is being decoded. Its values are written to new files.
 #[derive(Debug)]
 pub(crate) struct Import {
     store: Arc<ValueStore>,
@@ -103,12 +105,13 @@ pub(crate) struct Import {
     values: ValueWriter,
     /// Keeps the files with receipts from expiring.
     _transfer: Option<Arc<()>>,
-    /// The new index, for which the cache and requests give way.
+    /// Accounts for the memory of the new index, which reduces the memory available to the cache and
+    /// requests.
     index: Unreserved,
 }
 
 impl Import {
-    /// Takes the snapshot's next bytes.
+    /// Decodes the next bytes of the snapshot.
     pub(crate) async fn push(&mut self, bytes: &[u8]) -> Result<(), StateError> {
         self.reader.push(bytes)?;
         self.index.set(received_index_bytes(&self.reader));
@@ -116,12 +119,12 @@ impl Import {
         Ok(self.values.append(&stubs, values).await?)
     }
 
-    /// Whether the new index exceeds the budget beside the member's own.
+    /// Whether the new index and the member's current index together exceed the budget.
     pub(crate) fn lacks_memory(&self) -> bool {
         self.store.lacks_room_for_index(self.index.size_bytes())
     }
 
-    /// The verified state. Its files are durable, and it has no manifest yet.
+    /// Returns the verified state. Its files are durable, but it has no manifest yet.
     pub(crate) async fn finish(self) -> Result<(SnapshotMeta, State), StateError> {
         let (meta, mut state) = self.reader.finish_paged(self.values.finish().await?, Vec::new())?;
         if state.store().state_bytes() > 0 {
@@ -143,7 +146,8 @@ impl ValueStore {
         }
     }
 
-    /// Like `import`, but continues with the values of interrupted transfers. Also returns their `resume_revision`.
+    /// Like `import`, but continues with the values of interrupted transfers. Also returns their
+    /// `resume_revision`.
     pub(crate) async fn resume_import(self: &Arc<Self>) -> (Import, i64) {
         let _transfer = Some(Arc::clone(&lock(&self.resumable).transfers));
         let (received, files) = self.read_receipts().await;
@@ -155,7 +159,7 @@ impl ValueStore {
         (Import { reader, values, _transfer, ..self.import() }, revision)
     }
 
-    /// The paged form of a resident state.
+    /// Converts a fully in-memory state to a paged state.
     pub(crate) async fn import_state(self: &Arc<Self>, state: &State) -> Result<State, DiskError> {
         let (mut writer, mut import) = (Writer::new(meta_of(state), state.view()), self.import());
         let imported = async {
@@ -211,8 +215,8 @@ impl ValueStore {
         }
     }
 
-    /// Reads a `.snap` file of either kind. Also returns whether it was a snapshot of directory format 1, which is
-    /// imported and left as it is.
+    /// Reads a `.snap` file of either kind. Also returns whether it was a snapshot of directory format 1,
+    /// which is imported and left as it is.
     pub(crate) async fn read_state(
         self: &Arc<Self>,
         path: &Path,
@@ -254,7 +258,7 @@ impl ValueStore {
         Ok((meta, state, converted_bytes.is_some()))
     }
 
-    /// Like `read_state`, for a manifest with damaged index runs. Also returns the first of those.
+    /// Like `read_state`, for a manifest with damaged index runs. Also returns the first damaged run.
     pub(crate) async fn reindex(
         &self,
         manifest: &Path,
@@ -285,7 +289,7 @@ impl ValueStore {
         Ok((state, Some((damaged, fidelity))))
     }
 
-    /// Reads the footer of a value file from the device, as a start would.
+    /// Reads the footer of a value file as startup does, but bypasses the page cache.
     pub(super) async fn read_footer(&self, id: &FileId, data_bytes: u64) -> Result<ValueFile, StateError> {
         let reader =
             FileReader { disk: &*self.device, dir: &self.dir, pin: &|_, _| id.clone(), damage: None };
@@ -334,7 +338,7 @@ impl FileReader<'_> {
         Ok((meta, state))
     }
 
-    /// Also returns the files whose layout is a guess.
+    /// Reads the footers of the value files. Also returns the files whose layout had to be guessed.
     async fn read_footers(&self, files: &FileList) -> Result<(Vec<ValueFile>, Vec<(u64, u64)>), StateError> {
         let (mut values, mut guessed) = (Vec::new(), Vec::new());
         for (number, data_bytes) in &files.values {
@@ -407,7 +411,8 @@ impl FileReader<'_> {
                 Err(_) => 0,
             };
             let mut is_restored = false;
-            // A truncated or missing run may lack no more than its parity restores.
+            // Read one stripe past the end, because parity can restore the missing part of a truncated or
+            // missing run.
             for offset in (0..=length + layout.stripe_bytes() as u64).step_by(layout.stripe_bytes()) {
                 let mut stripe = match &opened {
                     Ok(file) if offset < length => {
@@ -449,7 +454,7 @@ mod tests {
     use detcd_engine::memory_member::first_state;
 
     #[tokio::test]
-    async fn a_snapshot_of_directory_format_1_is_converted() {
+    async fn format_1_snapshot_is_converted() {
         let _probe = detcd_engine::simulation::require_probe("snapshot_converted");
         let (store, path, (meta, state)) =
             (ValueStore::unused_by_test(), Path::new("/snap/old.snap"), first_state(3));

@@ -1,8 +1,8 @@
 //! Tracks which files are in use, and bounds the space that old views pin.
 //!
-//! A file is *retired* once a checkpoint no longer names it, but a stalled watch, range or backup may still hold a view
-//! that does. Above a limit, such pins are *revoked* and the file is deleted. The view's later reads fall back to the
-//! current files, and fail only for values that have been compacted.
+//! A file is *retired* once a checkpoint no longer names it, but a stalled watch, range or backup may still
+//! hold a view that does. Above a limit, such pins are *revoked* and the file is deleted. The view's later
+//! reads fall back to the current files, and fail only for values that have been compacted.
 
 use super::Kind;
 use detcd_engine::probe;
@@ -18,11 +18,11 @@ const STALLED_MS: u64 = 5000;
 struct Entry {
     kind: Kind,
     pin: Weak<u64>,
-    /// The bytes of its values, once a checkpoint has named it.
+    /// The size of the file's values. `None` until a checkpoint has named the file.
     named_bytes: Option<u64>,
-    /// No later checkpoint can name it.
+    /// No later checkpoint can name the file.
     is_retired: bool,
-    /// A view that includes it has been read since `Registry::excess_since`.
+    /// A view that includes the file has been read since `Registry::excess_since`.
     is_read: bool,
 }
 
@@ -37,20 +37,21 @@ impl Entry {
 pub(super) struct Registry {
     next_number: u64,
     files: BTreeMap<u64, Entry>,
-    /// The value bytes of the last checkpoint, and the most since no file was pinned.
+    /// The size of the values in the last checkpoint, and its maximum since the last time that no file was
+    /// pinned.
     current_bytes: u64,
     peak_bytes: u64,
-    /// Since when the pinned files have exceeded their limit.
+    /// The time at which the pinned files were found to exceed their limit.
     excess_since: Option<Time>,
     pub(super) backups: OpenBackup,
 }
 
-/// Counts as a backup in progress until it is dropped.
+/// A guard that counts as a backup in progress until it is dropped.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenBackup(Arc<()>);
 
 impl Registry {
-    /// Of the files that a start finds.
+    /// Creates a registry of the files found at startup.
     pub(super) fn of(found: impl Iterator<Item = (u64, Kind)>) -> Registry {
         let mut registry = Registry { next_number: 1, ..Registry::default() };
         found.for_each(|(number, kind)| drop(registry.pin(number, kind)));
@@ -79,7 +80,7 @@ impl Registry {
         self.files.remove(&number).map(|entry| entry.kind)
     }
 
-    /// The files that no view uses. They never come into use again.
+    /// Returns the files that no view uses. Such a file is never used again.
     pub(super) fn unused(&self) -> Vec<u64> {
         self.files
             .iter()
@@ -109,7 +110,7 @@ impl Registry {
         self.files.values().map(Entry::pinned_bytes).sum()
     }
 
-    /// A view with these files is making progress.
+    /// Records that a view with these files is making progress.
     pub(super) fn note_read(&mut self, numbers: impl Iterator<Item = u64>) {
         if self.excess_since.is_some() {
             let numbers: BTreeSet<u64> = numbers.collect();
@@ -117,11 +118,12 @@ impl Registry {
         }
     }
 
-    /// Revokes pins, oldest first, and returns how many. Stalled views may pin two write buffers or a quarter of the
-    /// data. Views that are being read may pin twice the data, so that a slow backup completes. On a full disk neither may.
+    /// Revokes pins, oldest first, and returns how many. Stalled views may pin two write buffers or a quarter
+    /// of the data. Views that are being read may pin twice the data, so that a slow backup completes. On a
+    /// full disk neither may.
     ///
-    /// A slow backup can look stalled for minutes, while its client reads what it has buffered. So while a backup is open, the
-    /// larger limit applies to all views.
+    /// A slow backup can look stalled for minutes, while its client reads what it has buffered. So while a
+    /// backup is open, the larger limit applies to all views.
     pub(super) fn revoke_excess(&mut self, now: Time, buffer_bytes: u64, is_disk_full: bool) -> u64 {
         let mut pinned_bytes = self.pinned_bytes();
         let stalled_bytes_max = (2 * buffer_bytes).max(self.current_bytes / 4);

@@ -1,9 +1,9 @@
 //! Disk space that is set aside for the checkpoints that free space.
 //!
-//! Old files are deleted only after new ones are durable, so a member whose disk is completely full could never shrink.
-//! On a volume that is filling up, the member therefore keeps a few preallocated files, `reserve-N`, which hold no data.
-//! A checkpoint that will free space removes them first. Until they are back, the disk counts as full and writes that
-//! grow the state are rejected.
+//! Old files are deleted only after new ones are durable, so a member whose disk is completely full could
+//! never shrink. On a volume that is filling up, the member therefore keeps a few preallocated files,
+//! `reserve-N`, which hold no data. A checkpoint that will free space removes them first. Until they are
+//! back, the disk counts as full and writes that grow the state are rejected.
 
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
@@ -27,7 +27,7 @@ pub(crate) struct Reserve {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file_bytes: u64,
-    /// The files that exist, numbered from 0. Changed only while `user` is locked.
+    /// The number of reserve files, which are numbered from 0. Changed only while `user` is locked.
     held: AtomicU64,
     wanted: AtomicU64,
     user: Mutex<()>,
@@ -36,7 +36,7 @@ pub(crate) struct Reserve {
     capacity_bytes: AtomicU64,
 }
 
-/// Keeps the space free until it is dropped.
+/// A guard that prevents the reserve from being reallocated until it is dropped.
 pub(crate) type Released<'a> = MutexGuard<'a, ()>;
 
 impl Reserve {
@@ -58,7 +58,8 @@ impl Reserve {
         self.dir.join(format!("{PREFIX}{number}"))
     }
 
-    /// Keeps the complete files among the directory's `names`, and removes what a crash or another budget has left.
+    /// Keeps the complete reserve files among `names`, and removes those left by a crash or a different
+    /// memory budget.
     pub(super) async fn adopt(&self, names: &[String]) -> Result<(), DiskError> {
         let mut numbers: Vec<u64> =
             names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect();
@@ -78,7 +79,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Decides the size that `restore` aims for.
+    /// Computes the target size for `restore`.
     pub(crate) async fn size_for(&self, state: &StateView) -> Result<(), DiskError> {
         let mut needed_bytes = reserve_bytes(state, self.file_bytes);
         let free_bytes = self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)?;
@@ -95,7 +96,8 @@ impl Reserve {
         Ok(())
     }
 
-    /// The size of the newest manifest, which grows with the number of leases. 0 if it has just been replaced.
+    /// The size of the newest manifest, which grows with the number of leases. 0 if it has just been
+    /// replaced.
     async fn manifest_bytes(&self) -> u64 {
         let dir = self.dir.with_file_name("snap");
         let length = async {
@@ -106,7 +108,8 @@ impl Reserve {
         length.await.unwrap_or(0)
     }
 
-    /// A rewritten file frees its predecessors only after two more manifests. If those do not fit, the caller must discard it.
+    /// A rewritten file frees its predecessors only after two more manifests. If those do not fit, the caller
+    /// must discard it.
     pub(crate) async fn require_room_for_manifests(&self) -> Result<(), DiskError> {
         let needed_bytes = (2 * self.manifest_bytes().await).saturating_sub(self.held_bytes());
         match self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)? {
@@ -116,7 +119,8 @@ impl Reserve {
         }
     }
 
-    /// Returns whether the reserve is complete. It does no I/O if nothing has changed.
+    /// Allocates or removes files to reach the target size, and returns whether the reserve is complete. Does
+    /// no I/O if nothing has changed.
     pub(crate) async fn restore(&self) -> Result<bool, DiskError> {
         let Ok(_user) = self.user.try_lock() else { return Ok(false) };
         let wanted = self.wanted.load(Ordering::Relaxed);
@@ -151,7 +155,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// The space that value files had or could take at the last `size_for`.
+    /// The space that value files used plus the space available to them, as of the last `size_for`.
     pub(crate) fn capacity_bytes(&self) -> Option<u64> {
         Some(self.capacity_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
@@ -176,7 +180,7 @@ mod tests {
     use crate::disk::testing::power::Machine;
 
     #[tokio::test]
-    async fn released_space_is_free_until_the_user_is_done_and_a_restart_adopts_the_rest() {
+    async fn released_space_stays_free_until_drop_and_restart_adopts_files() {
         let (machine, dir) = (Machine::with(&[("/values".into(), None)].into()), PathBuf::from("/values"));
         let disk = machine.boot();
         let reserve = Reserve::new(&disk, dir.clone(), 100);

@@ -1,7 +1,9 @@
-//! Keeps the value files of an interrupted snapshot transfer, so that the next transfer can continue with them.
+//! Keeps the value files of an interrupted snapshot transfer, so that the next transfer can continue with
+//! them.
 //!
-//! Each such file has a receipt (`detcd_engine::storage::Receipt`). A receipt is written after its file is durable, and is
-//! not synced, because losing it only repeats a part of the transfer. It is durably removed before a manifest names the file.
+//! Each such file has a receipt (`detcd_engine::storage::Receipt`). A receipt is written after its file is
+//! durable, and is not synced, because losing it only repeats a part of the transfer. It is durably removed
+//! before a manifest names the file.
 
 use super::{ValueStore, lock};
 use crate::disk::{Context, DiskError, read_all};
@@ -10,15 +12,15 @@ use detcd_engine::storage::{FileId, Receipt, Received, ValueFile};
 use detcd_engine::time::Time;
 use std::sync::Arc;
 
-/// A member needs no snapshot if it has a leader and receives none for this long.
+/// The files expire if the member has a leader and receives no snapshot for this long.
 const KEPT_MS: u64 = 15_000;
 
 /// The files that have receipts.
 #[derive(Debug, Default)]
 pub(super) struct Resumable {
-    /// In address order.
+    /// Sorted by address.
     files: Vec<FileId>,
-    /// A transfer in progress holds a clone.
+    /// Each transfer in progress holds a clone.
     pub(super) transfers: Arc<()>,
     idle_since: Option<Time>,
 }
@@ -40,7 +42,7 @@ impl Resumable {
 }
 
 impl ValueStore {
-    /// Leaves the files of an interrupted transfer to be collected.
+    /// Releases the files of an interrupted transfer, so that they can be collected.
     pub(crate) fn forget_received(&self) {
         lock(&self.resumable).files.clear();
     }
@@ -53,7 +55,8 @@ impl ValueStore {
         Ok(())
     }
 
-    /// The values and files to continue with. A file that is unreadable or out of sequence is given up.
+    /// Returns the values and files to resume from. A file that is unreadable or out of sequence is
+    /// discarded.
     pub(super) async fn read_receipts(&self) -> (Received, Vec<ValueFile>) {
         let (mut received, mut files) = (Received::default(), Vec::new());
         let candidates = std::mem::take(&mut lock(&self.resumable).files);
@@ -72,7 +75,7 @@ impl ValueStore {
         (received, files)
     }
 
-    /// Call it before a manifest names these files.
+    /// Must be called before a manifest names these files.
     pub(super) async fn remove_receipts(&self, files: &[ValueFile]) -> Result<(), DiskError> {
         self.forget_received();
         for file in files {

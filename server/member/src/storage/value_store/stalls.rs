@@ -1,8 +1,9 @@
-//! Ends the streams whose clients have stopped reading, once the memory that they hold is needed.
+//! Terminates the streams whose clients have stopped reading, once the memory that they hold is needed.
 //!
-//! A response that waits for its client keeps its versions alive. That costs nothing while they are in the index too, so
-//! the measure is how far the index has shrunk: since one message began, or since the client last read from a stream of many.
-//! A response that holds a reservation is also ended if other reads wait for that memory.
+//! A response that waits for its client keeps its versions alive. That is free while they are also in the
+//! index, so the cost is measured by how much the index has shrunk: since the message began, or for a stream
+//! of many messages since the client last read. A response that holds a reservation is also terminated if
+//! other reads are waiting for that memory.
 
 use super::lock;
 use detcd_engine::probe;
@@ -13,7 +14,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
-/// As for pinned files.
+/// The same stall timeout as for pinned files.
 const STALL_MS: u64 = 5_000;
 
 type Garbage = Box<dyn Send>;
@@ -30,24 +31,24 @@ struct Registry {
     freed_bytes: u64,
 }
 
-/// The time, and `freed_bytes` before it.
+/// A time, and the value of `freed_bytes` just before it.
 type Moment = (Time, u64);
 
-/// What the items of a stream are.
+/// The kind of items that a stream yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Items {
-    /// The stream may be open for hours, so only the compactions during a stall count.
+    /// Independent messages. The stream may be open for hours, so only the compactions during a stall count.
     Messages,
-    /// Parts of one message, which keeps its versions until the last is read.
+    /// Chunks of one message, which keeps its versions alive until the last chunk is read.
     Pieces,
 }
 
 struct Slot<T> {
-    /// `None` once it is revoked.
+    /// `None` once the stream is revoked.
     stream: Option<BoxStream<'static, T>>,
-    /// The last poll returned an item, so the next one is up to the client.
+    /// Whether the last poll returned an item, so that the stream is waiting for the client to poll again.
     awaits_client: bool,
-    /// The first survey since that poll.
+    /// The moment of the first survey after the last poll.
     idle_since: Option<Moment>,
     has_reservation: bool,
     /// For `Items::Pieces`, `freed_bytes` when the message began.
@@ -55,13 +56,13 @@ struct Slot<T> {
 }
 
 trait Watched: Send + Sync {
-    /// Takes the stream if it has been idle since a moment that `is_too_old` accepts, given `has_reservation`.
+    /// Takes the stream if it is idle and `is_too_old(since, has_reservation)` returns `true`.
     fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage>;
 }
 
 impl<T: 'static> Watched for Mutex<Slot<T>> {
     fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage> {
-        // If it is locked, it is being polled.
+        // A locked slot is being polled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
         let (idle_since, freed_bytes) = *slot.idle_since.get_or_insert(now);
         let (since, has_reservation) =
@@ -71,7 +72,8 @@ impl<T: 'static> Watched for Mutex<Slot<T>> {
 }
 
 impl Stalls {
-    /// The same stream, except that it ends with `revoked()` if it is dropped for its memory.
+    /// Wraps a stream so that it can be revoked to free its memory. A revoked stream yields `revoked()` and
+    /// ends.
     pub(crate) fn watch<T: Send + 'static>(
         &self,
         stream: BoxStream<'static, T>,
@@ -103,13 +105,14 @@ impl Stalls {
         .boxed()
     }
 
-    /// The index has been this large since the last survey. A delete and its compaction can both fall between two.
+    /// Records a peak index size, because a delete and its compaction can both happen between two surveys.
     pub(crate) fn note_peak(&self, index_bytes: u64) {
         let mut registry = lock(&self.0);
         registry.index_bytes = registry.index_bytes.max(index_bytes);
     }
 
-    /// Returns the revoked streams, which may take long to drop. `is_contended` is whether reads wait for a reservation.
+    /// Revokes stalled streams and returns them, because dropping them can be slow. `is_contended` indicates
+    /// that reads are waiting for a reservation.
     pub(crate) fn survey(
         &self,
         now: Time,
@@ -150,7 +153,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn only_a_stream_that_waits_for_its_client_through_a_large_compaction_is_revoked() {
+    fn only_stream_stalled_during_large_compaction_is_revoked() {
         let _probe = detcd_engine::simulation::require_probe("stalled_stream_revoked");
         let stalls = Stalls::default();
         let open = |stream: BoxStream<'static, &'static str>| {
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_revoked_if_its_client_stalls_after_the_compaction() {
+    fn message_is_revoked_if_client_stalls_after_compaction() {
         let stalls = Stalls::default();
         let open = |items| stalls.watch(stream::repeat("item").boxed(), items, false, || "revoked");
         let survey = |seconds: u64, index_bytes| {
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_come_and_go_between_two_surveys_count() {
+    fn index_peak_between_surveys_counts_as_freed() {
         let stalls = Stalls::default();
         let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Pieces, false, || "revoked");
         let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 500, 100, false).len();
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unread_stream_keeps_its_reservation_until_another_read_waits() {
+    fn stalled_stream_keeps_reservation_until_contended() {
         let stalls = Stalls::default();
         let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Messages, true, || "revoked");
         let survey = |seconds: u64, is_contended| {

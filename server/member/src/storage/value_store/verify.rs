@@ -1,4 +1,5 @@
-//! Checks the files of the current state for corruption, and has corrupt value files rewritten.
+//! Checks the files of the current state for corruption, and reports corrupt value files so that they are
+//! rewritten.
 
 use super::load::{Failures, Files};
 use super::{Kind, StateError, ValueStore};
@@ -10,13 +11,14 @@ use std::io;
 use std::path::PathBuf;
 
 impl ValueStore {
-    /// Loads the records that this member can read. Values in files are read from there even if they are cached, so that
-    /// corruption is noticed.
+    /// Loads the records that this member can read. Values in files are read from there even if they are
+    /// cached, so that corruption is noticed.
     pub(crate) async fn verify(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
         self.verify_in(self.files(), values, records).await
     }
 
-    /// Like `verify`, without the page cache. A copy that is still cached then repairs a file that is corrupt on the device.
+    /// Like `verify`, without the page cache. A copy that is still cached then repairs a file that is corrupt
+    /// on the device.
     pub(crate) async fn verify_device(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
         self.verify_in(Files { disk: &*self.device, ..self.files() }, values, records).await
     }
@@ -80,7 +82,8 @@ impl ValueStore {
         files
     }
 
-    /// Whether the newest manifest names an index run that is not on disk, or one of these runs or value files.
+    /// Whether the newest manifest names an index run that is not on disk, or one of these runs or value
+    /// files.
     pub(crate) async fn names_lost_file(
         &self,
         corrupt: &[PathBuf],

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 use tokio::task::yield_now;
 
-/// Why files were not written. Those that were begun are left to `collect`.
+/// The reason why files could not be written. `collect` deletes any partially written files.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     #[error(transparent)]
@@ -31,7 +31,7 @@ struct Appender {
     path: PathBuf,
     file: Arc<dyn File>,
     length: u64,
-    /// Writes that the disk performs while the next are prepared, with their offsets.
+    /// Writes in flight, with their offsets. The disk performs them while the next ones are prepared.
     pending: VecDeque<(u64, BoxFuture<'static, io::Result<()>>)>,
     pending_bytes_max: u64,
 }
@@ -120,7 +120,7 @@ pub(super) struct ValueWriter {
     store: Arc<ValueStore>,
     current: Option<(Appender, ValueFileWriter)>,
     finished: Vec<ValueFile>,
-    /// Of the current file, if the files are those of a resumable transfer.
+    /// The receipt of the current file. `Some` only for a resumable transfer.
     receipt: Option<Receipt>,
 }
 
@@ -129,12 +129,12 @@ impl ValueWriter {
         ValueWriter { store: Arc::clone(store), current: None, finished: Vec::new(), receipt: None }
     }
 
-    /// Continues after these files, and writes a receipt for each full one.
+    /// Creates a writer that continues after the `finished` files, and writes a receipt for each full file.
     pub(super) fn resumable(store: &Arc<ValueStore>, finished: Vec<ValueFile>) -> ValueWriter {
         ValueWriter { finished, receipt: Some(Receipt::default()), ..ValueWriter::new(store) }
     }
 
-    /// `values` are those of the stubs among `records`, back to back.
+    /// `values` is the concatenation of the values of the stubs in `records`.
     pub(super) async fn append(&mut self, records: &[RecordRef], values: Vec<u8>) -> Result<(), DiskError> {
         if values.is_empty() {
             return Ok(());
@@ -173,7 +173,7 @@ impl ValueWriter {
         Ok(())
     }
 
-    /// The caller syncs the directory.
+    /// Finishes the last file and returns all files. The caller must sync the directory.
     pub(super) async fn finish(mut self) -> Result<Vec<ValueFile>, DiskError> {
         if self.receipt.take().is_some() && !self.finished.is_empty() {
             self.store.remove_receipts(&self.finished).await?;
@@ -251,7 +251,7 @@ impl ValueStore {
         Ok(update)
     }
 
-    /// Copies the kept values of some files to a new one.
+    /// Copies the retained values of some files to a new file.
     pub(crate) async fn rewrite(self: &Arc<Self>, rewrite: Rewrite) -> Result<FilesUpdate, DiskError> {
         let (loader, mut values) = (self.loader(&rewrite.values, Caching::Bypass), ValueWriter::new(self));
         for stubs in rewrite.stubs.chunks(1024) {

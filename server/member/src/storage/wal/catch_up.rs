@@ -1,6 +1,8 @@
-//! Reads the WAL while it is written: for followers that are behind the log in memory, and to check its newest segment.
+//! Reads the WAL while it is being written, to serve followers that are behind the in-memory log and to check
+//! the newest segment.
 //!
-//! The WAL has no index on disk. Its writer and its recovery note *spans* instead: runs of whole, durable records.
+//! The WAL has no index on disk. Instead, the writer and recovery record *spans*: runs of complete, durable
+//! records.
 
 use super::{WalConfig, begins_by, segment_path};
 use crate::disk::{Context, Disk, DiskError};
@@ -15,7 +17,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// A span of this size is not extended.
+/// The size at which a span stops growing and a new one starts.
 const SPAN_BYTES: u64 = 256 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +25,11 @@ struct Span {
     segment: u64,
     start: Chain,
     end: Chain,
-    /// Of any entry in this span or before it.
+    /// The highest entry index in this span or any earlier one.
     highest_index: u64,
 }
 
-/// Shared between the WAL and its readers.
+/// The WAL's spans, shared between the writer and its readers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spans(Arc<Mutex<Inner>>);
 
@@ -37,17 +39,17 @@ struct Inner {
     spans: VecDeque<Span>,
     /// The highest index in the segments that were removed since the start.
     removed_index: u64,
-    /// A segment that was found corrupt while it was the newest.
+    /// A segment that was found to be corrupt while it was the newest.
     corrupt_segment: Option<u64>,
 }
 
 impl Spans {
-    /// `start` follows the segment's header.
+    /// Records a new segment. `start` is the position after its header.
     pub(super) fn begin_segment(&self, segment: u64, start: Chain, highest_index: u64) {
         self.lock().spans.push_back(Span { segment, start, end: start, highest_index });
     }
 
-    /// The newest segment is durable up to `end`.
+    /// Records that the newest segment is durable up to `end`.
     pub(super) fn extend(&self, end: Chain, highest_index: u64) {
         let spans = &mut self.lock().spans;
         let last = spans.back_mut().expect("a segment has begun");
@@ -75,7 +77,7 @@ impl Spans {
         spans.range(spans.partition_point(|span| span.segment < newest)..).copied().collect()
     }
 
-    /// The first span after `previous` that may have the entry.
+    /// Returns the first span after `previous` that may contain the entry at `index`.
     fn find(&self, index: u64, previous: Option<Span>) -> Option<Span> {
         let inner = self.lock();
         let position = |span: &Span| (span.segment, span.start.end_offset());
@@ -99,12 +101,12 @@ pub(crate) struct WalReader {
 }
 
 impl WalReader {
-    /// The entries up to this index are gone.
+    /// The index up to which entries have been removed.
     pub(crate) fn removed_index(&self) -> u64 {
         self.spans.lock().removed_index
     }
 
-    /// The same reader, on another view of the disk.
+    /// Returns this reader with a different `Disk` for the same files.
     pub(crate) fn on(self, disk: Arc<dyn Disk>) -> WalReader {
         WalReader { disk, ..self }
     }
@@ -121,8 +123,8 @@ impl WalReader {
         number(spans.front())..=number(spans.back())
     }
 
-    /// The segments that should have existed both before and after a listing, but are not in it. If the newest is among them,
-    /// the next append begins a new one.
+    /// Returns the segments that should have existed both before and after a listing, but are not in it. If
+    /// the newest is among them, the next append starts a new segment.
     pub(crate) fn missing(&self, before: RangeInclusive<u64>, listed: &[u64]) -> Vec<PathBuf> {
         let now = self.segments();
         let missing: Vec<u64> =
@@ -133,7 +135,7 @@ impl WalReader {
         missing.into_iter().map(|number| segment_path(&self.dir, number)).collect()
     }
 
-    /// Leaves the read incomplete if its entries have been removed.
+    /// Fills `read` from the WAL. Leaves it incomplete if its entries have been removed.
     pub(crate) async fn fill(&self, read: &mut LogRead) -> Result<(), DiskError> {
         let mut previous = None;
         while !read.is_complete()
@@ -146,13 +148,13 @@ impl WalReader {
         Ok(())
     }
 
-    /// The entries of the intact spans that may have these indexes, one span at a time.
+    /// Streams the entries of the intact spans that may contain these indexes, one span at a time.
     pub(crate) fn linked_entries(
         &self,
         first_index: u64,
         last_index: u64,
     ) -> impl Stream<Item = Vec<LinkedEntry>> {
-        // The entry before the first one has the term that links it.
+        // Start one entry earlier, because linking the first entry requires its predecessor's term.
         let index = first_index.saturating_sub(1).max(self.removed_index() + 1);
         stream::unfold(Some((None, Linker::default())), move |state| async move {
             let (previous, mut linker) = state?;
@@ -160,7 +162,7 @@ impl WalReader {
             let Ok(records) = self.read(span).await else {
                 return Some((Vec::new(), Some((Some(span), Linker::default()))));
             };
-            // Until they are committed, a later span may replace them.
+            // Continue until the entries are committed, because a later span may replace them.
             let is_last = records.iter().any(|record| {
                 matches!(record, LogRecord::Append { hard_state: Some(state), .. } if state.commit >= last_index)
             });
@@ -169,15 +171,15 @@ impl WalReader {
         })
     }
 
-    /// Reads the durable part of the newest segment. If that fails, the next append begins a new segment, so that
-    /// checkpoints can make this one obsolete.
+    /// Reads the durable part of the newest segment. If that fails, the next append begins a new segment, so
+    /// that checkpoints can make this one obsolete.
     pub(crate) async fn check_newest_segment(&self, config: &WalConfig) -> Result<(), DiskError> {
         let spans = self.spans.of_newest_segment();
         self.check_spans(config, spans[0].segment, spans).await
     }
 
-    /// Like `check_newest_segment`, but reads only its header and its last records, unless those are large. That shows whether the
-    /// file was truncated, or replaced by a copy that the appends do not reach.
+    /// Like `check_newest_segment`, but reads only its header and its last records, unless those are large.
+    /// That shows whether the file was truncated, or replaced by a copy that the appends do not reach.
     pub(crate) async fn check_end(&self, config: &WalConfig) -> Result<(), DiskError> {
         let last = *self.spans.lock().spans.back().expect("a segment has begun");
         let is_small = last.end.end_offset() - last.start.end_offset() <= 8 * SPAN_BYTES;
@@ -196,7 +198,8 @@ impl WalReader {
             Ok(())
         };
         match checked.await {
-            // Otherwise it may have been removed, and is checked like the other full segments.
+            // A segment that is no longer the newest may have been removed, and is checked with the other
+            // full segments.
             Err(error) if self.spans.of_newest_segment()[0].segment == segment => {
                 self.spans.lock().corrupt_segment = Some(segment);
                 Err(error)

@@ -1,9 +1,11 @@
-//! Empty files that show how far the WAL has reached. They are only lower bounds, because earlier releases do not write them.
+//! Empty files that show how far the WAL has reached. They are only lower bounds, because earlier releases do
+//! not write them.
 //!
-//! - `member/segment-N`: nothing in a segment says that another one follows, so the loss of the newest would look like a shorter
-//!   log. The marker becomes durable after its segment, and before any record in it is acknowledged.
-//! - `member/stopped-N-OFFSET`: damage that includes the closing record would look like a torn write. The marker shows how much of
-//!   segment N was durable at the last clean stop.
+//! - `member/segment-N`: nothing in a segment says that another one follows, so the loss of the newest would
+//!   look like a shorter log. The marker becomes durable after its segment, and before any record in it is
+//!   acknowledged.
+//! - `member/stopped-N-OFFSET`: damage that includes the closing record would look like a torn write. The
+//!   marker shows how much of segment N was durable at the last clean stop.
 
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
@@ -29,9 +31,9 @@ fn stopped_path(config: &WalConfig, (number, offset): (u64, u64)) -> PathBuf {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Markers {
-    /// The newest segment that is known to have existed. The first needs no marker.
+    /// The newest segment that is known to have existed. The first segment needs no marker.
     pub(super) segment: u64,
-    /// A segment's number and an offset in it.
+    /// The segment number and offset of the log's end at the last clean stop.
     pub(super) stopped: Option<(u64, u64)>,
 }
 
@@ -50,7 +52,7 @@ impl Markers {
         self.stopped.map_or(self.segment, |(number, _)| number.max(self.segment))
     }
 
-    /// The error if a log that ends here is shorter than at the last clean stop.
+    /// Returns an error if a log that ends at this position is shorter than it was at the last clean stop.
     pub(super) fn lost_tail(self, config: &WalConfig, number: u64, offset: u64) -> Option<OpenError> {
         let (_, durable_bytes) = self.stopped.filter(|stopped| (number, offset) < *stopped)?;
         let problem = "no valid record begins there".to_owned();
@@ -62,7 +64,7 @@ impl Markers {
     }
 }
 
-/// The error for a newest segment that is missing.
+/// Returns an error if the newest segment is missing.
 pub(crate) async fn missing_end(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -79,9 +81,10 @@ pub(crate) async fn missing_end(
 }
 
 impl Wal {
-    /// Marks the end of a log whose closing record is durable. The loss of that record alone loses nothing.
+    /// Records the end of a log whose closing record is durable. The offset excludes that record, because it
+    /// holds no data.
     ///
-    /// This only queues the calls. Closing the disk waits for them, as for all other unfinished work.
+    /// This only queues the operations. Closing the disk waits for them, as for all other unfinished work.
     pub(super) fn mark_stop(&self) {
         let (disk, config) = (&*self.disk, &self.config);
         let end = (
@@ -102,8 +105,8 @@ impl Wal {
         });
     }
 
-    /// Durably marks the newest segment, if that has changed. On a full disk the next call tries again, because the
-    /// writes that free space must go on.
+    /// Durably marks the newest segment, if it has changed. A full disk is not an error, because the writes
+    /// that free space must proceed; the next call retries.
     pub(crate) async fn mark_newest_segment(&mut self) -> Result<(), DiskError> {
         let newest = self.segments.back().expect("a log has a segment").number;
         if self.marked == newest {

@@ -1,12 +1,12 @@
 //! The write-ahead log (WAL) on disk: fixed-size segments, appended to by one task, with one fsync per batch.
 //!
-//! `detcd_engine::wal` defines the encoding; this module handles files and durability. A segment is created under a
-//! temporary name, synced and renamed, and its directory is synced before use. That happens only after the previous
-//! segment is fully durable, so only the newest segment can have a torn write. A file is preallocated to the full
-//! length that its header records.
+//! `detcd_engine::wal` defines the encoding; this module handles files and durability. A segment is created
+//! under a temporary name, synced and renamed, and its directory is synced before use. That happens only
+//! after the previous segment is fully durable, so only the newest segment can have a torn write. A file is
+//! preallocated to the full length that its header records.
 //!
-//! The next segment's file is allocated when the newest is half full, which detects a full disk early. The rest of the
-//! newest segment is then reserved for the cluster's internal writes.
+//! The next segment's file is allocated when the newest is half full, which detects a full disk early. The
+//! rest of the newest segment is then reserved for the cluster's internal writes.
 
 mod catch_up;
 mod marker;
@@ -40,39 +40,39 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zero_ahead::ZeroAhead;
 
-/// The size of a segment, unless a test wants smaller ones.
+/// The default segment size. Tests may use smaller segments.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-/// The first one is no larger: many a log never fills it, and a start reads the whole segment, the zeros behind its last record
-/// too, to tell a torn tail from damage.
+/// The maximum size of the first segment. Many logs never fill it, and startup reads the whole segment,
+/// including the zeros after the last record, to distinguish a torn write from corruption.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The file of a segment that is being made.
+/// The temporary file name of a segment that is being created.
 const UNFINISHED: &str = "next.wal.tmp";
-/// What fails where the disk is full.
+/// The operation that errors name when there is no space for a segment.
 const MAKE_ROOM: &str = "allocate space for";
 
-/// Where a log is and whose.
+/// The location and owner of a WAL.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
-    /// Its directory.
+    /// The WAL directory.
     pub dir: PathBuf,
-    /// Whose log it is.
+    /// The ID of the owner's cluster.
     pub cluster: ClusterId,
-    /// Whose log it is.
+    /// The ID of the member that owns the WAL.
     pub member: MemberId,
-    /// Whose log it is.
+    /// The incarnation of the owner's data directory.
     pub incarnation: Incarnation,
-    /// How large a segment is made. A batch that does not fit begins the next one; for one that is larger than this,
-    /// that is made as large as it needs.
+    /// The size of a new segment. A batch that does not fit starts the next segment, which is enlarged if the
+    /// batch exceeds this size.
     pub segment_bytes: u64,
 }
 
-/// A log that can be appended to.
+/// A WAL that is open for appending.
 #[derive(Debug)]
 pub struct Wal {
     disk: Arc<dyn Disk>,
     config: WalConfig,
-    /// All on disk, oldest first; the last one is written to.
+    /// All segments on disk, oldest first. Appends go to the last one.
     segments: VecDeque<Segment>,
     spans: Spans,
     /// Obsolete segments that recovery left out, because one of them is corrupt.
@@ -83,16 +83,16 @@ pub struct Wal {
     stopped: Option<(u64, u64)>,
     path: PathBuf,
     file: Arc<dyn File>,
-    /// How long the file of the newest segment is.
+    /// The file length of the newest segment.
     length: u64,
     chain: Chain,
-    /// How much of the newest segment is durable, from its start. Behind that is at most a closing record.
+    /// The length of the durable prefix of the newest segment. At most a closing record follows it.
     durable_bytes: u64,
-    /// Whether a closing record, or the header, is the last thing in the newest segment.
+    /// Whether the newest segment ends with a closing record or contains only its header.
     is_closed: bool,
     zero_ahead: ZeroAhead,
     tail: LogTail,
-    /// The file of the next segment, empty, with room for it.
+    /// The preallocated file for the next segment.
     next: Option<Arc<dyn File>>,
 }
 
@@ -104,7 +104,7 @@ struct Segment {
 }
 
 impl Wal {
-    /// A new log, with nothing in it.
+    /// Creates an empty WAL.
     pub async fn create(disk: &Arc<dyn Disk>, config: WalConfig) -> Result<Wal, DiskError> {
         let tail = LogTail::default();
         let (disk, length) = (Arc::clone(disk), config.segment_bytes.min(FIRST_SEGMENT_BYTES_MAX));
@@ -135,16 +135,16 @@ impl Wal {
         })
     }
 
-    /// Appends batches and makes all of them durable at once. Answers how many: fewer than all only where there is no room
-    /// for another segment, and the rest can be appended once there is.
+    /// Appends batches, syncs them together, and returns the number appended. That is fewer than all only if
+    /// there is no space for a new segment, in which case the rest can be retried later.
     ///
     /// # Errors
-    /// The disk failed. What of it is there nobody knows: the member must end.
+    /// Fails on an I/O error. The contents of the WAL are then unknown, so the member must stop.
     pub async fn append(&mut self, batches: &[Vec<LogRecord>]) -> Result<usize, DiskError> {
         self.append_with(batches, false).await
     }
 
-    /// Like `append` followed by `close_batch`, in one operation of the disk.
+    /// Like `append` followed by `close_batch`, in one disk operation.
     pub(crate) async fn append_and_close(&mut self, batches: &[Vec<LogRecord>]) -> Result<usize, DiskError> {
         self.append_with(batches, true).await
     }
@@ -152,7 +152,7 @@ impl Wal {
     async fn append_with(&mut self, batches: &[Vec<LogRecord>], closes: bool) -> Result<usize, DiskError> {
         if self.spans.is_corrupt(self.segments.back().expect("a log has a segment").number) {
             probe!("corrupt_newest_segment_left");
-            // Without room for another, this one is still better than none.
+            // If there is no space for a new segment, keep appending to this one.
             self.rotate(0).await?;
         }
         let mut bytes = Vec::new();
@@ -182,24 +182,24 @@ impl Wal {
         Ok(batches.len())
     }
 
-    /// As `append`, where it must be done now.
+    /// Like `append`, but fails unless all batches are appended.
     ///
     /// # Errors
-    /// The disk failed, or has no room.
+    /// Fails on an I/O error, or if the disk is full.
     pub async fn append_all(&mut self, batches: &[Vec<LogRecord>]) -> Result<(), DiskError> {
         if self.append(batches).await? == batches.len() { Ok(()) } else { Err(self.no_room()) }
     }
 
-    /// Why less was appended than was asked for.
+    /// Returns the error for an append that was incomplete because the disk is full.
     pub fn no_room(&self) -> DiskError {
         let path = self.config.dir.join(UNFINISHED);
         DiskError { operation: MAKE_ROOM, path, cause: io::ErrorKind::StorageFull.into() }
     }
 
-    /// Sees to the next segment's file, if it is time for that. False where there is no room for it.
+    /// Preallocates the next segment once the newest is half full. Returns `false` if the disk is full.
     ///
     /// # Errors
-    /// The disk failed in another way: the member must end.
+    /// Fails on any other I/O error, after which the member must stop.
     pub async fn make_room(&mut self) -> Result<bool, DiskError> {
         if self.next.is_none() && self.chain.end_offset() > self.length / 2 {
             self.next = self.try_make_file(self.config.segment_bytes).await?;
@@ -208,7 +208,7 @@ impl Wal {
         Ok(true)
     }
 
-    /// `None` where there is no room. Nothing is left of it then.
+    /// Like `make_file`, but removes the file and returns `None` if the disk is full.
     async fn try_make_file(&self, length: u64) -> Result<Option<Arc<dyn File>>, DiskError> {
         match make_file(&*self.disk, &self.config, length).await {
             Ok(file) => Ok(Some(file)),
@@ -220,11 +220,11 @@ impl Wal {
         }
     }
 
-    /// Writes a closing record behind the last batch, unless it has one. Recovery can then tell corruption of that batch from a
-    /// torn write. The record is not synced.
+    /// Writes a closing record after the last batch, unless it has one. Recovery can then distinguish
+    /// corruption of that batch from a torn write. The record is not synced.
     ///
     /// # Errors
-    /// The disk failed: the member must end.
+    /// Fails on an I/O error, after which the member must stop.
     pub async fn close_batch(&mut self) -> Result<(), DiskError> {
         if self.is_closed {
             return Ok(());
@@ -236,10 +236,10 @@ impl Wal {
         self.file.write_at(offset, bytes).await.context("write", &self.path)
     }
 
-    /// As `close_batch`, durably: nothing will be appended.
+    /// Like `close_batch`, but also syncs and closes the WAL.
     ///
     /// # Errors
-    /// The disk failed.
+    /// Fails on an I/O error.
     pub async fn finish(mut self) -> Result<(), DiskError> {
         self.close_durably().await
     }
@@ -256,7 +256,7 @@ impl Wal {
         self.file.sync_data().await.context("sync", &self.path)
     }
 
-    /// Removes the segments that hold nothing but entries up to `index`, which a durable snapshot covers.
+    /// Removes the segments that contain only entries up to `index`, which a durable snapshot must cover.
     pub async fn remove_up_to(&mut self, index: u64) -> Result<(), DiskError> {
         while self.segments.len() > 1 && self.segments[0].highest_index <= index {
             self.remove_oldest().await?;
@@ -264,8 +264,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes the oldest segment if a snapshot at `covered` has its entries and it is not retained for other members.
-    /// Returns whether it did. Retained segments may take at most half of the free space.
+    /// Removes the oldest segment if a snapshot at `covered` has its entries and it is not retained for other
+    /// members. Returns whether it did. Retained segments may take at most half of the free space.
     pub(crate) async fn remove_if_unneeded(
         &mut self,
         covered: u64,
@@ -302,7 +302,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Call it once the state has been recovered without those segments.
+    /// Removes the segments that recovery skipped. Call this once the state has been recovered without them.
     pub(crate) async fn remove_skipped(&mut self) -> Result<(), DiskError> {
         for number in std::mem::take(&mut self.skipped) {
             self.remove_file(number).await?;
@@ -313,7 +313,8 @@ impl Wal {
     async fn remove_file(&self, number: u64) -> Result<(), DiskError> {
         let path = segment_path(&self.config.dir, number);
         self.disk.remove(&path).await.context("remove", &path)?;
-        // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
+        // Sync after each removal. Otherwise a crash could persist only the later ones, leaving a gap that
+        // looks like data loss.
         self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)
     }
 
@@ -326,12 +327,12 @@ impl Wal {
         }
     }
 
-    /// Where it is and whose.
+    /// Returns the WAL's configuration.
     pub fn config(&self) -> &WalConfig {
         &self.config
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     pub fn segments(&self) -> usize {
         self.segments.len()
     }
@@ -356,8 +357,8 @@ impl Wal {
         Ok(())
     }
 
-    /// The next segment, for a first batch that needs so many bytes in all. False where there is no room: nothing has
-    /// changed then.
+    /// Starts a new segment of at least `bytes_min` bytes. Returns `false` and keeps the current segment if
+    /// the disk is full.
     async fn rotate(&mut self, bytes_min: u64) -> Result<bool, DiskError> {
         let length = self.config.segment_bytes.max(bytes_min);
         let next = self.next.take().filter(|_| length == self.config.segment_bytes);
@@ -368,7 +369,7 @@ impl Wal {
                 None => return Ok(false),
             },
         };
-        // A closing record: the next segment's header carries its checksum.
+        // Sync the closing record, because the next segment's header contains its checksum.
         if self.durable_bytes < self.chain.end_offset() {
             self.file.sync_data().await.context("sync", &self.path)?;
         }
@@ -410,7 +411,7 @@ async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64)
     Ok(reader.push(&header).is_ok() && reader.header().is_some_and(|header| header.tail.last_index <= index))
 }
 
-/// An empty file of this length, for the next segment.
+/// Creates and preallocates the temporary file for the next segment.
 async fn make_file(disk: &dyn Disk, config: &WalConfig, length: u64) -> Result<Arc<dyn File>, DiskError> {
     let tmp = config.dir.join(UNFINISHED);
     let file = disk.create(&tmp).await.context("create", &tmp)?;
@@ -418,7 +419,7 @@ async fn make_file(disk: &dyn Disk, config: &WalConfig, length: u64) -> Result<A
     Ok(file)
 }
 
-/// Makes a segment of the file that was made last.
+/// Writes the header to the file from `make_file`, and durably renames it into place.
 async fn begin_segment(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -443,7 +444,7 @@ async fn list_segments(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, 
     Ok(segment_numbers(&disk.list(&config.dir).await.context("list", &config.dir)?))
 }
 
-/// Of the segments among these names, ascending.
+/// Returns the numbers of the segments among `names`, in ascending order.
 pub(super) fn segment_numbers(names: &[String]) -> Vec<u64> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();

@@ -13,28 +13,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is read, and how much is put zeros into, at once.
+/// The chunk size for reading a segment and for zeroing a torn write.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
-/// How much of a piece is decoded at once: what the reader holds besides the records grows with it.
+/// The number of bytes decoded at once, which bounds the size of the reader's buffer.
 pub(super) const DECODED_BYTES: usize = 64 * 1024;
 
-/// Why a log cannot be used. A member must not start then: it may have forgotten what it promised.
+/// The reason why a WAL cannot be opened. The member must not start, because it may have lost votes or
+/// acknowledged entries.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// There is no segment at all.
+    /// The directory contains no segments.
     #[error("{} contains no WAL segments; {NEXT_STEP_OF_A_LOSS}", dir.display())]
     Empty {
-        /// The log's directory.
+        /// The WAL directory.
         dir: PathBuf,
     },
-    /// A segment is not there, though an older and a newer one are.
+    /// A segment is missing between an older and a newer one.
     #[error("{} is missing, but earlier and later WAL segments exist; if it was moved, put it back; otherwise \
          {NEXT_STEP_OF_A_LOSS}", path.display())]
     Missing {
-        /// Its name.
+        /// The path of the missing segment.
         path: PathBuf,
     },
     /// A segment cannot be read.
@@ -42,21 +43,22 @@ pub enum OpenError {
     Segment {
         /// The file.
         path: PathBuf,
-        /// What is wrong, with the offset.
+        /// The problem and its offset.
         cause: WalError,
     },
-    /// Its records do not follow from those before.
+    /// A segment's records are inconsistent with the preceding ones.
     #[error("{}: {cause}; {NEXT_STEP_OF_A_LOSS}", path.display())]
     Replay {
         /// The file.
         path: PathBuf,
-        /// What does not fit.
+        /// The inconsistency.
         cause: ReplayError,
     },
 }
 
 impl OpenError {
-    /// Two intact segments do not fit: the end of the first reads as zeros, or one belongs to another copy of the WAL.
+    /// Whether the checksum chain between two intact segments is broken. Either the end of the first reads as
+    /// zeros, or one belongs to another copy of the WAL.
     pub(crate) fn is_broken_chain(&self) -> bool {
         matches!(
             self,
@@ -92,24 +94,25 @@ fn next_step(cause: &WalError) -> &'static str {
     }
 }
 
-/// A log as its directory holds it.
+/// An opened WAL and its recovered contents.
 #[derive(Debug)]
 pub struct Opened {
-    /// To append to.
+    /// The WAL, ready for appending.
     pub wal: Wal,
-    /// The records, added up: `LogReplay::finish` wants the snapshot.
+    /// The replayed records. Pass the snapshot's metadata to `LogReplay::finish` to get the log.
     pub replay: LogReplay,
 }
 
-/// Reads all segments, and cuts a torn tail off durably. What a snapshot at `covered` has is not kept.
+/// Reads all segments, and durably discards a torn write at the end. Entries up to `covered`, which a
+/// snapshot contains, are not kept.
 pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Result<Opened, OpenError> {
     open_with(disk, config, LogReplay::after(covered), 0, Markers::default()).await
 }
 
 /// Like `open`, with an empty `replay` that decides which entries are kept.
 ///
-/// Segments up to the index `obsolete` are retained only for other members. If one of them is corrupt, it is skipped with
-/// those before it (`Wal::remove_skipped`).
+/// Segments up to the index `obsolete` are retained only for other members. If one of them is corrupt, it is
+/// skipped with those before it (`Wal::remove_skipped`).
 pub(crate) async fn open_with(
     disk: &Arc<dyn Disk>,
     config: WalConfig,
@@ -149,7 +152,7 @@ async fn open_segments(
     numbers: &[u64],
     markers: Markers,
 ) -> Result<Opened, OpenError> {
-    // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
+    // The newest segment's name may come from a rename whose sync failed. Make it durable before appending.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
     let mut added = Added::new(replay);
     let mut segments = VecDeque::new();
@@ -182,9 +185,9 @@ async fn open_segments(
     probe!("log_of_many_segments", segments.len() >= 5);
     let path = segment_path(&config.dir, number);
     let file = disk.open(&path).await.context("open", &path)?;
-    // What was read may not be durable: the crash can have been this process's alone, or the sync failed that was to
-    // make it so. After the second a sync proves nothing, as the cache holds the bytes and takes them for written:
-    // so they are written again, with zeros in place of what is torn. They count as durable from here on.
+    // The data that was read may not be durable, because only the process may have crashed or an earlier sync
+    // may have failed. After a failed sync, the page cache treats the data as clean and another sync proves
+    // nothing. So write the data again, with zeros over any torn write, and then sync.
     if newest.synced_bytes < newest.written_to {
         newest.write_again(&*file).await.context("write", &path)?;
     }
@@ -216,22 +219,22 @@ async fn open_segments(
     Ok(Opened { wal, replay })
 }
 
-/// The segment that is appended to.
+/// The newest segment, which receives appends.
 struct Newest {
     chain: Chain,
     synced_bytes: u64,
-    /// What is to be in the file from `synced_bytes` on, as far as that is not certain.
+    /// The expected contents from `synced_bytes` on, which may not be durable.
     doubtful: Vec<u8>,
-    /// So far, with zeros behind that.
+    /// The end of the written range. Only zeros follow it.
     written_to: u64,
-    /// How long it was made.
+    /// The allocated length of the segment.
     length: u64,
-    /// Whether it ends with a closing record.
+    /// Whether the segment ends with a closing record.
     is_closed: bool,
 }
 
 impl Newest {
-    /// Of what was found in a file of so many bytes.
+    /// `contents` was read from a file of `found_bytes` bytes.
     fn of(contents: &SegmentContents, found_bytes: u64) -> Newest {
         Newest {
             chain: contents.chain,
@@ -257,10 +260,10 @@ impl Newest {
     }
 }
 
-/// What the segments add up to.
+/// The accumulated result of the segments read so far.
 pub(super) struct Added {
     pub(super) replay: LogReplay,
-    /// Of an entry, whether or not it was replaced later.
+    /// The highest entry index, including entries that were later replaced.
     highest_index: u64,
     spans: Spans,
 }
@@ -285,7 +288,7 @@ impl Added {
     }
 }
 
-/// Reads a segment in pieces: it is mostly zeros, or mostly what a snapshot covers.
+/// Reads a segment in chunks, because most of it is usually zeros or entries that a snapshot covers.
 pub(super) async fn read(
     disk: &dyn Disk,
     path: &Path,
@@ -303,7 +306,7 @@ pub(super) async fn read(
     let mut at = 0;
     while at < length {
         let piece = file.read_at(at, PIECE_BYTES).await.context("read", path)?;
-        // Somebody cut it meanwhile: it is as long as that.
+        // The file was truncated during the read, so treat this as its end.
         if piece.is_empty() {
             break;
         }
@@ -338,7 +341,8 @@ fn last_index(record: &LogRecord) -> u64 {
     }
 }
 
-/// The segments' numbers, ascending, none missing in between. Removes one that was never finished.
+/// Returns the segment numbers in ascending order, and fails if there is a gap. Also removes unfinished
+/// segments.
 async fn numbers(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, OpenError> {
     let names = disk.list(&config.dir).await.context("list", &config.dir)?;
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {

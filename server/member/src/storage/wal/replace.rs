@@ -1,4 +1,4 @@
-//! Reads what is left of a corrupt WAL, and replaces it.
+//! Reads the intact parts of a corrupt WAL, and replaces it.
 
 use super::marker::{Markers, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
@@ -16,14 +16,14 @@ use detcd_engine::wal::{
 };
 use std::path::Path;
 
-/// More than a record adds to the data of one entry.
+/// An upper bound of the overhead of a record with one entry.
 const RECORD_OVERHEAD_BYTES: u64 = 128;
 
-/// What becomes of the segments of a replaced WAL.
+/// How to dispose of the segments of a replaced WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OldSegments {
     Remove,
-    /// They get the suffix `.damaged`.
+    /// Rename them with the suffix `.damaged`.
     Keep,
 }
 
@@ -37,8 +37,8 @@ async fn list_after(disk: &dyn Disk, config: &WalConfig, covered: u64) -> Result
     Ok(numbers.split_off(first))
 }
 
-/// Reads the log after the index `covered` up to the first problem, and returns that too, and whether the log ends in a torn record.
-/// Changes no file.
+/// Reads the log after the index `covered`, up to the first error. Also returns that error, and whether the
+/// log ends in a torn record. Changes no file.
 pub(crate) async fn read_intact(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -65,7 +65,7 @@ pub(crate) async fn read_intact(
     Ok((added.replay, lost_end(disk, config, end).await?, is_torn))
 }
 
-/// The error if the markers show that the log went beyond this segment and offset.
+/// Returns an error if the markers show that the log extended beyond this segment and offset.
 async fn lost_end(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -119,20 +119,20 @@ pub(crate) async fn read_identity(disk: &dyn Disk, dir: &Path) -> Option<Meta> {
     None
 }
 
-/// Empty if it cannot be read.
+/// Reads a segment's header. Returns no bytes on error.
 async fn read_header(disk: &dyn Disk, path: &Path) -> Vec<u8> {
     async { disk.open(path).await?.read_at(0, HEADER_BYTES).await }.await.unwrap_or_default()
 }
 
-/// Whether this segment only seems to have another format.
+/// Whether this segment appears to have another format only because its version field is corrupt.
 pub(crate) async fn has_corrupt_version(disk: &dyn Disk, path: &Path) -> bool {
     repair::has_corrupt_version(&read_header(disk, path).await)
 }
 
 /// Replaces the log with one that reaches back to a durable manifest.
 ///
-/// The new segment's number leaves a gap, and the old segments go oldest first. So no release starts from a mixture
-/// that a crash leaves, and the replacement can be repeated.
+/// The new segment's number leaves a gap, and the old segments are removed oldest first. No release therefore
+/// starts from a mixture left by a crash, and the replacement can be repeated.
 pub(crate) async fn replace(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -170,7 +170,7 @@ async fn write_segment(
     let (file, (_, mut chain), mut bytes) =
         (make_file(disk, config, length).await?, encode_header(&header), Vec::new());
     for entry in entries {
-        // The segment is durable before it gets its name, so no record in it can be torn.
+        // The segment is synced before it is renamed, so no record in it can be torn.
         let synced_bytes = chain.end_offset();
         let record = LogRecord::Append { hard_state: Some(up_to(entry.index)), entries: vec![entry] };
         encode_batch(&mut chain, &[record], synced_bytes, &mut bytes);

@@ -1,4 +1,5 @@
-//! The second pass of WAL recovery: reads the entries that the first pass did not keep, and applies them as they arrive.
+//! The second pass of WAL recovery: reads the entries that the first pass did not keep, and applies them as
+//! they arrive.
 
 use super::recover::{DECODED_BYTES, OpenError, PIECE_BYTES};
 use super::{Wal, WalConfig, segment_path};
@@ -13,7 +14,7 @@ use detcd_engine::wal::{ExpectedSegment, SegmentReader};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Often enough for an operator to tell a long replay from a hung start.
+/// Short enough for an operator to distinguish a long replay from a hung start.
 const PROGRESS_INTERVAL_MS: u64 = 5000;
 
 /// Why the second pass failed.
@@ -50,7 +51,8 @@ pub(crate) async fn reread(
         let file = wal.disk.open(&path).await.context("open", &path).map_err(OpenError::Disk)?;
         let length = file.length().await.context("measure", &path).map_err(OpenError::Disk)?;
         let length = usize::try_from(length).expect("a segment's length fits in usize");
-        // The first pass verified the checksum chain between segments. Each record's checksum is verified again.
+        // The first pass verified the checksum chain between segments. Each record's checksum is verified
+        // again.
         let expected =
             ExpectedSegment { cluster, member, incarnation, number: segment.number, previous: None };
         let is_last = position + 1 == wal.segments.len();
@@ -112,7 +114,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// On a full disk the values stay in memory, so that the member can start and an operator can delete keys.
+    /// On a full disk the values stay in memory, so that the member can start and an operator can delete
+    /// keys.
     async fn flush(&mut self) -> Result<(), DiskError> {
         if self.is_disk_full {
             return Ok(());

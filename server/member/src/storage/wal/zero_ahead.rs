@@ -1,8 +1,8 @@
 //! Decides when to write zeros ahead of the WAL's end.
 //!
-//! Preallocated blocks are marked as unwritten, so the first sync of each also commits the file system's journal. That doubles the
-//! latency of a small write. Zeroing many blocks at once pays for one commit instead. Large writes already share theirs among many
-//! blocks, and zeroing would double their bytes.
+//! Preallocated blocks are marked as unwritten, so the first sync of each also commits the file system's
+//! journal. That doubles the latency of a small write. Zeroing many blocks at once needs only one commit.
+//! Large writes already amortize a commit over many blocks, and zeroing would double the bytes written.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ const SMALL_WRITE_BYTES_MAX: u64 = 16 * 1024;
 /// Zeroing begins after this many small writes in a row.
 const SMALL_WRITES_MIN: u32 = 16;
 
-/// The state for one segment.
+/// The zeroing state of one segment.
 #[derive(Debug, Default)]
 pub(super) struct ZeroAhead {
     zeroed_end: u64,
@@ -21,7 +21,8 @@ pub(super) struct ZeroAhead {
 }
 
 impl ZeroAhead {
-    /// Returns the range to zero after a write. It shares no block with a record, so a torn write of it cannot damage one.
+    /// Returns the range to zero after a write. The range shares no block with a record, so a torn write of
+    /// the zeros cannot damage a record.
     pub(super) fn after(&mut self, written: Range<u64>, segment_bytes: u64) -> Option<Range<u64>> {
         let is_small = written.end - written.start <= SMALL_WRITE_BYTES_MAX;
         self.small_writes = if is_small { self.small_writes.saturating_add(1) } else { 0 };

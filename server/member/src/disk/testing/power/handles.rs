@@ -18,7 +18,7 @@ pub(super) struct PowerDisk {
 }
 
 impl PowerDisk {
-    /// A call takes effect when it is made, and is answered when others have had their turn.
+    /// Applies a call immediately, and completes it after yielding to other tasks.
     fn call<T: Send + 'static>(
         &self,
         verb: &str,
@@ -52,7 +52,7 @@ impl PowerDisk {
         }
     }
 
-    /// Like a call, but takes effect at its end: until then the power may fail.
+    /// Like `call`, but takes effect only on completion, so the power can fail before then.
     fn sync(&self, does: impl FnOnce(&mut State) + Send + 'static) -> Answer<()> {
         let machine = self.machine.clone();
         Box::pin(async move {
@@ -71,7 +71,7 @@ impl PowerDisk {
     }
 }
 
-/// Gives a directory back when it is dropped.
+/// Releases a directory lock on drop.
 struct Locked(Machine, PathBuf);
 
 impl Drop for Locked {
@@ -101,7 +101,7 @@ impl Disk for PowerDisk {
         self.call("list", dir, |state| Ok(state.nodes[state.find(dir)?].names.keys().cloned().collect()))
     }
 
-    /// One that exists is replaced by an empty one.
+    /// Replaces an existing file with an empty one.
     fn create(&self, path: &Path) -> Answer<Arc<dyn File>> {
         self.call("create", path, |state| {
             let node = state.add(Node::default());
@@ -184,7 +184,7 @@ impl File for PowerFile {
         self.call("read", |node| node.bytes.iter().skip(offset as usize).take(length).copied().collect())
     }
 
-    /// What a sync was to make durable and did not, it leaves in the cache, where no later sync looks for it.
+    /// A failed sync leaves its data in the cache but marks it clean, so later syncs do not write it.
     fn sync_data(&self) -> Answer<()> {
         let node = self.node;
         let begun =
