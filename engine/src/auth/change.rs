@@ -169,11 +169,11 @@ impl Auth {
     fn role_revoke(
         &mut self,
         name: &str,
-        is_meant: impl Fn(&Permission) -> bool,
+        is_revoked: impl Fn(&Permission) -> bool,
     ) -> Result<(), RequestError> {
         let granted = &self.role(name)?.permissions;
         let left: Vec<Permission> =
-            granted.iter().filter(|permission| !is_meant(permission)).cloned().collect();
+            granted.iter().filter(|permission| !is_revoked(permission)).cloned().collect();
         if left.len() == granted.len() {
             return Err(RequestError::PermissionNotGranted);
         }

@@ -39,7 +39,7 @@ impl Runner for Script {
                 "role" => self.read(&AuthRead::RoleGet(word(1))),
                 other => return Err(format!("nothing to read of {other}").into()),
             },
-            "log-in" => told(self.auth.admits_log_in(&word(0), at.unwrap_or(self.auth.revision()))),
+            "log-in" => show_outcome(self.auth.admits_log_in(&word(0), at.unwrap_or(self.auth.revision()))),
             "password" => match self.auth.password_of(&word(0)) {
                 Ok(password) => format!("{:?}", password.hash.expose()),
                 Err(refusal) => refusal.to_string(),
@@ -94,7 +94,7 @@ fn key(words: &[&str], at: usize) -> Bytes {
     }
 }
 
-fn told(outcome: Result<(), RequestError>) -> String {
+fn show_outcome(outcome: Result<(), RequestError>) -> String {
     outcome.map_or_else(|refusal| refusal.to_string(), |()| "yes".to_owned())
 }
 
@@ -134,7 +134,7 @@ impl Script {
         };
         let name = words.get(2).copied().unwrap_or_default();
         let range = || KeyRange::parse(key(words, 2), key(words, 3));
-        told(match words.get(1).copied() {
+        show_outcome(match words.get(1).copied() {
             Some("read") => self.auth.decide(&caller, Asked::Read(&range())),
             Some("write") => self.auth.decide(&caller, Asked::Write(&range())),
             Some("administer") => self.auth.decide(&caller, Asked::Administer),

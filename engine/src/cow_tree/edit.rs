@@ -248,7 +248,7 @@ fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summ
             let at = inner.child_of(key);
             let (removed, summary) = remove_from(&mut inner.children[at], key);
             inner.summaries[at].subtract(summary);
-            tidy(inner, at);
+            rebalance(inner, at);
             (removed, summary)
         }
     }
@@ -256,7 +256,7 @@ fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summ
 
 /// Removes child `at` if it is empty, or merges it with a sibling if the result has room to spare. The spare
 /// room prevents alternating splits and merges, which would make every write expensive.
-fn tidy<T: Item>(inner: &mut Inner<T>, at: usize) {
+fn rebalance<T: Item>(inner: &mut Inner<T>, at: usize) {
     let size = inner.children[at].len();
     if size == 0 {
         inner.children.remove(at);

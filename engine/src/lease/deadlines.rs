@@ -36,9 +36,9 @@ const POSTPONE_MS: u64 = 100;
 pub struct Deadlines {
     is_leading: bool,
     leases: BTreeMap<LeaseId, Deadline>,
-    /// The expiry queue, keyed by `Deadline::end_filed_at`.
+    /// The expiry queue, keyed by `Deadline::end_queued_at`.
     ends: BTreeSet<(Time, LeaseId)>,
-    /// The checkpoint queue, keyed by `Deadline::checkpoint_filed_at`. It omits leases that expire before
+    /// The checkpoint queue, keyed by `Deadline::checkpoint_queued_at`. It omits leases that expire before
     /// their next checkpoint.
     checkpoints: BTreeSet<(Time, LeaseId)>,
 }
@@ -51,13 +51,13 @@ struct Deadline {
     end_at: Time,
     /// The lease's key in `ends`. Invariant: it is not after `end_at` unless the lease is expiring, and it is
     /// `None` only while the expiry is proposed but not applied.
-    end_filed_at: Option<Time>,
+    end_queued_at: Option<Time>,
     /// The holder is late when this much time is left.
     late_ms: u64,
     /// When the next checkpoint is due.
     checkpoint_at: Time,
     /// The lease's key in `checkpoints`. Invariant: it is not after `checkpoint_at`.
-    checkpoint_filed_at: Option<Time>,
+    checkpoint_queued_at: Option<Time>,
     /// Whether `take_due` has returned the lease, after which it cannot be renewed.
     is_expiring: bool,
     /// Whether a remaining TTL has been replicated, or returned by `take_checkpoints`.
@@ -95,9 +95,9 @@ impl Deadlines {
                 (lease.id, deadline)
             })
             .collect();
-        self.ends = leases.iter().filter_map(|(id, deadline)| Some((deadline.end_filed_at?, *id))).collect();
+        self.ends = leases.iter().filter_map(|(id, deadline)| Some((deadline.end_queued_at?, *id))).collect();
         self.checkpoints =
-            leases.iter().filter_map(|(id, deadline)| Some((deadline.checkpoint_filed_at?, *id))).collect();
+            leases.iter().filter_map(|(id, deadline)| Some((deadline.checkpoint_queued_at?, *id))).collect();
         self.leases = leases.into_iter().collect();
         self.is_leading = true;
     }
@@ -114,8 +114,8 @@ impl Deadlines {
         }
         let (id, ttl_ms) = (grant.lease, ms(ttl_secs));
         let deadline = Deadline::new(grant, ttl_ms, now.plus_ms(ttl_ms), now.plus_ms(ttl_ms - ttl_ms / 4));
-        self.ends.extend(deadline.end_filed_at.map(|at| (at, id)));
-        self.checkpoints.extend(deadline.checkpoint_filed_at.map(|at| (at, id)));
+        self.ends.extend(deadline.end_queued_at.map(|at| (at, id)));
+        self.checkpoints.extend(deadline.checkpoint_queued_at.map(|at| (at, id)));
         let before = self.leases.insert(id, deadline);
         assert!(before.is_none(), "lease {} granted while it has the deadline {before:?}", id.0);
     }
@@ -147,14 +147,14 @@ impl Deadlines {
     /// Removes the deadline of a lease whose revocation was applied.
     pub fn removed(&mut self, id: LeaseId) {
         let Some(deadline) = self.leases.remove(&id) else { return };
-        match deadline.end_filed_at {
+        match deadline.end_queued_at {
             Some(at) => {
-                let was_filed = self.ends.remove(&(at, id));
-                assert!(was_filed, "lease {} had no end filed: {deadline:?}", id.0);
+                let was_queued = self.ends.remove(&(at, id));
+                assert!(was_queued, "lease {} had no end filed: {deadline:?}", id.0);
             }
             None => assert!(deadline.is_expiring, "lease {} was never to end: {deadline:?}", id.0),
         }
-        if let Some(at) = deadline.checkpoint_filed_at {
+        if let Some(at) = deadline.checkpoint_queued_at {
             self.checkpoints.remove(&(at, id));
         }
     }
@@ -177,7 +177,7 @@ impl Deadlines {
             let Some(&(at, id)) = self.ends.first().filter(|(at, _)| *at <= now) else { break };
             self.ends.remove(&(at, id));
             let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
-            assert_eq!(deadline.end_filed_at, Some(at), "lease {} filed twice", id.0);
+            assert_eq!(deadline.end_queued_at, Some(at), "lease {} filed twice", id.0);
             if deadline.end_at <= at && !deadline.is_expiring && has_keepalive(id) {
                 probe!("expiry_postponed_for_keepalive");
                 deadline.end_at = now.plus_ms(POSTPONE_MS);
@@ -185,11 +185,11 @@ impl Deadlines {
             if deadline.end_at > at {
                 // Renewed since it was queued. It may still be due, but must follow the leases that expired
                 // earlier.
-                deadline.end_filed_at = Some(deadline.end_at);
+                deadline.end_queued_at = Some(deadline.end_at);
                 self.ends.insert((deadline.end_at, id));
             } else {
                 deadline.is_expiring = true;
-                deadline.end_filed_at = None;
+                deadline.end_queued_at = None;
                 due.push(deadline.grant);
             }
         }
@@ -219,10 +219,10 @@ impl Deadlines {
     pub fn refused(&mut self, grant: Grant, now: Time) {
         if let Some(deadline) = self.leases.get_mut(&grant.lease)
             && deadline.grant == grant
-            && deadline.end_filed_at.is_none()
+            && deadline.end_queued_at.is_none()
         {
             let again_at = now.plus_ms(RETRY_AFTER_MS);
-            deadline.end_filed_at = Some(again_at);
+            deadline.end_queued_at = Some(again_at);
             self.ends.insert((again_at, grant.lease));
         }
     }
@@ -235,7 +235,7 @@ impl Deadlines {
             let Some(&(at, id)) = self.checkpoints.first().filter(|(at, _)| *at <= now) else { break };
             self.checkpoints.remove(&(at, id));
             let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
-            deadline.checkpoint_filed_at = None;
+            deadline.checkpoint_queued_at = None;
             if deadline.is_expiring || deadline.end_at <= now {
                 // The expiry is due too. Requeuing the checkpoint would make it due again immediately, and
                 // loop forever.
@@ -301,14 +301,14 @@ impl Deadlines {
     /// first.
     fn file_checkpoint(&mut self, id: LeaseId) {
         let deadline = self.leases.get_mut(&id).expect("the caller has it");
-        let is_filed = deadline.checkpoint_filed_at.is_some_and(|at| at <= deadline.checkpoint_at);
-        if is_filed || deadline.checkpoint_at >= deadline.end_at {
+        let is_queued = deadline.checkpoint_queued_at.is_some_and(|at| at <= deadline.checkpoint_at);
+        if is_queued || deadline.checkpoint_at >= deadline.end_at {
             return;
         }
-        if let Some(at) = deadline.checkpoint_filed_at {
+        if let Some(at) = deadline.checkpoint_queued_at {
             self.checkpoints.remove(&(at, id));
         }
-        deadline.checkpoint_filed_at = Some(deadline.checkpoint_at);
+        deadline.checkpoint_queued_at = Some(deadline.checkpoint_at);
         self.checkpoints.insert((deadline.checkpoint_at, id));
     }
 }
@@ -319,10 +319,10 @@ impl Deadline {
             grant,
             ttl_ms,
             end_at,
-            end_filed_at: Some(end_at),
+            end_queued_at: Some(end_at),
             late_ms: ttl_ms / 4,
             checkpoint_at,
-            checkpoint_filed_at: (checkpoint_at < end_at).then_some(checkpoint_at),
+            checkpoint_queued_at: (checkpoint_at < end_at).then_some(checkpoint_at),
             is_expiring: false,
             is_recorded: false,
             is_clearing: false,

@@ -261,7 +261,7 @@ impl Lessor {
         self.hash = self.hash.wrapping_add(lease.hash());
         // A lease below all others joins the first chunk, whose key is lowered so that lookups find the
         // lease.
-        let filed_under = match chunks.range(..=lease.id).next_back() {
+        let chunk_key = match chunks.range(..=lease.id).next_back() {
             Some((&first, _)) => first,
             None => {
                 let chunk = chunks.pop_first().map_or_else(Arc::default, |(_, chunk)| chunk);
@@ -269,7 +269,7 @@ impl Lessor {
                 lease.id
             }
         };
-        let chunk = Arc::make_mut(chunks.get_mut(&filed_under).expect("found or made above"));
+        let chunk = Arc::make_mut(chunks.get_mut(&chunk_key).expect("found or made above"));
         let position = chunk.partition_point(|other| other.id < lease.id);
         chunk.insert(position, lease);
         if chunk.len() > chunk_leases_max() {
@@ -280,14 +280,14 @@ impl Lessor {
 
     fn remove(&mut self, id: LeaseId) {
         let chunks = Arc::make_mut(&mut self.chunks);
-        let (&filed_under, chunk) = chunks.range_mut(..=id).next_back().expect("the caller found the lease");
+        let (&chunk_key, chunk) = chunks.range_mut(..=id).next_back().expect("the caller found the lease");
         let chunk = Arc::make_mut(chunk);
         let position = chunk.binary_search_by_key(&id, |lease| lease.id).expect("the caller found the lease");
         let lease = chunk.remove(position);
         self.len -= 1;
         self.hash = self.hash.wrapping_sub(lease.hash());
         if chunk.len() < chunk_leases_max() / 4 {
-            merge_into_lower(chunks, filed_under);
+            merge_into_lower(chunks, chunk_key);
         }
     }
 
@@ -308,15 +308,15 @@ impl Lessor {
 
 /// Merges a small chunk into its predecessor if the result has room to spare, or removes it if it is empty.
 /// Otherwise mass revocations would leave many chunks with a single lease.
-fn merge_into_lower(chunks: &mut Chunks, filed_under: LeaseId) {
-    let small = &chunks[&filed_under];
+fn merge_into_lower(chunks: &mut Chunks, chunk_key: LeaseId) {
+    let small = &chunks[&chunk_key];
     if small.is_empty() {
-        chunks.remove(&filed_under);
+        chunks.remove(&chunk_key);
         return;
     }
-    let Some((&lower, neighbour)) = chunks.range(..filed_under).next_back() else { return };
+    let Some((&lower, neighbour)) = chunks.range(..chunk_key).next_back() else { return };
     if neighbour.len() + small.len() <= chunk_leases_max() / 2 {
-        let small = chunks.remove(&filed_under).expect("indexed above");
+        let small = chunks.remove(&chunk_key).expect("indexed above");
         Arc::make_mut(chunks.get_mut(&lower).expect("found above")).extend_from_slice(&small);
     }
 }

@@ -61,7 +61,7 @@ enum Stage<T> {
     /// The same pass over the packed keys.
     GatherPacked(Lowest<Position, T>, Vec<u8>),
     /// The result of a pass, and the start of the next one, if any.
-    HandOut(VecDeque<(Position, T)>, Option<Position>),
+    Emit(VecDeque<(Position, T)>, Option<Position>),
     /// The changes from this position on.
     History(Position),
     Done,
@@ -156,10 +156,10 @@ impl<T> InOrder<T> {
             }
             Stage::GatherRecent(lowest, key) => self.gather_recent(lowest, &key, looks_max),
             Stage::GatherPacked(lowest, key) => self.gather_packed(lowest, &key, looks_max),
-            Stage::HandOut(mut gathered, then) => {
+            Stage::Emit(mut gathered, then) => {
                 found.extend(gathered.drain(..looks_max.min(gathered.len())));
                 match then {
-                    _ if !gathered.is_empty() => Stage::HandOut(gathered, then),
+                    _ if !gathered.is_empty() => Stage::Emit(gathered, then),
                     Some(from) => self.begin_pass(from, gathered.into()),
                     None => Stage::History(self.wanted.history),
                 }
@@ -244,7 +244,7 @@ impl<T> InOrder<T> {
             looks_max -= 1;
         }
         let (items, rest) = lowest.finish();
-        Stage::HandOut(items.into(), rest)
+        Stage::Emit(items.into(), rest)
     }
 
     fn changes(&self, from: Position, looks_max: usize) -> Vec<(Position, T)> {

@@ -83,7 +83,7 @@ impl State {
         keys_left: &mut u64,
     ) -> Option<DeleteRangeResponse> {
         let mut write = self.mvcc.resume_write(progress.write.take());
-        let response = progress.delete.get_or_insert_with(txn::nothing_deleted);
+        let response = progress.delete.get_or_insert_with(txn::empty_delete_response);
         if !txn::delete_range(&mut write, &mut self.leases, request, response, keys_left) {
             progress.write = Some(write.suspend());
             return None;

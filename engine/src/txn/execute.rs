@@ -41,7 +41,7 @@ pub(crate) fn begin(
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
     probe!("transaction_refused", refusals(write, Some(leases), txn, &path).is_err());
     refusals(write, Some(leases), txn, &path)?;
-    Ok(Execution { response: nothing_run(&path), path, looks_left: RANGE_LOOKS_MAX })
+    Ok(Execution { response: empty_response(&path), path, looks_left: RANGE_LOOKS_MAX })
 }
 
 impl Execution {
@@ -66,7 +66,7 @@ impl Execution {
     }
 }
 
-fn nothing_run(path: &Path) -> TxnResponse<TxnRange> {
+fn empty_response(path: &Path) -> TxnResponse<TxnRange> {
     TxnResponse { succeeded: path.succeeded, responses: Vec::new() }
 }
 
@@ -81,12 +81,12 @@ pub(super) fn refusals(
     txn: &Txn,
     path: &Path,
 ) -> Result<(), RequestError> {
-    look_for_refusals(source, leases, txn, path, &mut None)
+    validate_path(source, leases, txn, path, &mut None)
 }
 
 /// `emptied_from` is the lowest start of the open-ended deletes before the current operation. Only those
 /// deletes may overlap a put (see `check`).
-fn look_for_refusals<'t>(
+fn validate_path<'t>(
     source: &impl Source,
     leases: Option<&Lessor>,
     txn: &'t Txn,
@@ -110,7 +110,7 @@ fn look_for_refusals<'t>(
             TxnOp::DeleteRange(_) => {}
             TxnOp::Txn(txn) => {
                 let path = nested.expect("a nested transaction has a path");
-                look_for_refusals(source, leases, txn, path, emptied_from)?;
+                validate_path(source, leases, txn, path, emptied_from)?;
             }
         }
     }
@@ -196,7 +196,7 @@ fn put_checked(write: &mut Write<'_>, leases: &mut Lessor, request: &PutRequest)
 }
 
 /// The response of a delete before its first slice.
-pub(crate) fn nothing_deleted() -> DeleteRangeResponse {
+pub(crate) fn empty_delete_response() -> DeleteRangeResponse {
     DeleteRangeResponse { deleted: 0, prev_kvs: Vec::new() }
 }
 
@@ -262,7 +262,7 @@ impl Runner<'_, '_> {
             TxnOp::DeleteRange(delete) => {
                 let mut response = match suspended {
                     Some(TxnOpResponse::DeleteRange { response, .. }) => response,
-                    _ => nothing_deleted(),
+                    _ => empty_delete_response(),
                 };
                 let is_done = delete_range(self.write, self.leases, delete, &mut response, self.keys_left);
                 (TxnOpResponse::DeleteRange { revision: self.write.revision(), response }, is_done)
@@ -271,7 +271,7 @@ impl Runner<'_, '_> {
                 let path = nested.expect("a nested transaction has a path");
                 let mut response = match suspended {
                     Some(TxnOpResponse::Txn(response)) => response,
-                    _ => nothing_run(path),
+                    _ => empty_response(path),
                 };
                 let is_done = self.run_branch(txn, path, &mut response);
                 (TxnOpResponse::Txn(response), is_done)

@@ -36,7 +36,7 @@ pub(crate) use decided::restore_results;
 #[doc(hidden)]
 pub use evaluation::Evaluation;
 pub(crate) use evaluation::is_costly;
-pub(crate) use execute::{Execution, begin, delete_range, nothing_deleted, put};
+pub(crate) use execute::{Execution, begin, delete_range, empty_delete_response, put};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
 pub(crate) use missing::{
     kept_bytes, may_miss_values, missing_for_put, missing_for_read, missing_for_write, read_bytes,

@@ -21,8 +21,8 @@ impl Hub {
     pub(super) fn answer_progress(&mut self, id: StreamId) {
         let stream = &self.streams[&id];
         let slots: Vec<Slot> = stream.watchers.values().copied().collect();
-        let may_tell = stream.has_room(self.fragment_bytes) && stream.compacted.is_empty();
-        if may_tell && !slots.is_empty() && slots.into_iter().all(|slot| self.is_synced(slot)) {
+        let can_respond = stream.has_room(self.fragment_bytes) && stream.compacted.is_empty();
+        if can_respond && !slots.is_empty() && slots.into_iter().all(|slot| self.is_synced(slot)) {
             probe!("progress_answered");
             self.respond(id, WatchResponse::Progress { id: ALL_WATCHERS, revision: self.revision });
         }

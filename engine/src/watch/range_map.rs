@@ -68,7 +68,7 @@ impl RangeMap {
             Err(key) => self.keys.entry(key.clone()).or_default().insert(slot),
             Ok((start, end)) => {
                 let priority = next_random(&mut self.priorities);
-                let (below, same, above) = cut_out(self.spans.take(), start, &end);
+                let (below, same, above) = split_around(self.spans.take(), start, &end);
                 let mut node = same.unwrap_or_else(|| Node::new(start.clone(), end, priority));
                 let is_new = node.slots.insert(slot);
                 self.spans = merge(merge(below, Some(node)), above);
@@ -91,7 +91,7 @@ impl RangeMap {
                 was_there
             }
             Ok((start, end)) => {
-                let (below, mut same, above) = cut_out(self.spans.take(), start, &end);
+                let (below, mut same, above) = split_around(self.spans.take(), start, &end);
                 let was_there = same.as_mut().is_some_and(|node| node.slots.remove(&slot));
                 let kept = same.filter(|node| !node.slots.is_empty());
                 self.spans = merge(merge(below, kept), above);
@@ -146,7 +146,7 @@ fn visit(node: Option<&Node>, key: &[u8], found: &mut impl FnMut(Slot)) {
 
 /// Splits a tree into the nodes before a span, the span's own node (without children), and the nodes after
 /// it.
-fn cut_out(tree: Link, start: &Bytes, end: &End) -> (Link, Option<Box<Node>>, Link) {
+fn split_around(tree: Link, start: &Bytes, end: &End) -> (Link, Option<Box<Node>>, Link) {
     let Some(mut node) = tree else { return (None, None, None) };
     match (start, end).cmp(&(&node.start, &node.end)) {
         std::cmp::Ordering::Equal => {
@@ -155,13 +155,13 @@ fn cut_out(tree: Link, start: &Bytes, end: &End) -> (Link, Option<Box<Node>>, Li
             (left, Some(node), right)
         }
         std::cmp::Ordering::Less => {
-            let (below, same, above) = cut_out(node.left.take(), start, end);
+            let (below, same, above) = split_around(node.left.take(), start, end);
             node.left = above;
             node.measure();
             (below, same, Some(node))
         }
         std::cmp::Ordering::Greater => {
-            let (below, same, above) = cut_out(node.right.take(), start, end);
+            let (below, same, above) = split_around(node.right.take(), start, end);
             node.right = below;
             node.measure();
             (Some(node), same, above)

@@ -108,7 +108,7 @@ fn assert_view(view: &View, model: &Model, random: &mut Random) {
             let at = if revision <= 0 { current } else { revision };
             assert_eq!(answer, Ok(model.range(&request, at)), "{request:?}");
         }
-        assert_smaller_ways(view, &request, answer, random);
+        assert_bounded_reads(view, &request, answer, random);
         let key = key(random);
         let expected = Some(revision).filter(|revision| *revision >= model.compacted);
         assert_eq!(view.get_at(&key, revision), expected.and_then(|revision| model.get_at(&key, revision)));
@@ -120,7 +120,7 @@ fn assert_view(view: &View, model: &Model, random: &mut Random) {
 }
 
 /// Checks that `small_range` and `scan` either match `range` or return `None`.
-fn assert_smaller_ways(
+fn assert_bounded_reads(
     view: &View,
     request: &RangeRequest,
     answer: Result<RangeResponse, RevisionError>,

@@ -14,7 +14,7 @@ fn put(key: &str, mod_revision: i64, sub: u32, create_revision: i64, version: i6
 fn invalid_records_are_rejected() {
     let gone = |key: &str, main, sub| RecordRef::tombstone(main, sub, key.as_bytes());
     // A tombstone with a value or a lease.
-    let burdened = |value: &[u8], lease| {
+    let bad_tombstone = |value: &[u8], lease| {
         let header =
             RecordHeader { create_revision: 0, mod_revision: 3, sub: 0, version: 0, lease: LeaseId(lease) };
         RecordRef::new(header, b"a", value)
@@ -41,8 +41,8 @@ fn invalid_records_are_rejected() {
         (2, -1, vec![put("a", 2, 0, 1, 1)], follow),
         (2, -1, vec![put("a", 2, 0, 2, -1)], follow),
         (2, -1, vec![gone("a", 2, 0)], follow),
-        (3, -1, vec![put("a", 2, 0, 2, 1), burdened(b"v", 0)], follow),
-        (3, -1, vec![put("a", 2, 0, 2, 1), burdened(b"", 7)], follow),
+        (3, -1, vec![put("a", 2, 0, 2, 1), bad_tombstone(b"v", 0)], follow),
+        (3, -1, vec![put("a", 2, 0, 2, 1), bad_tombstone(b"", 7)], follow),
         (3, -1, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 3, 1)], follow),
         (3, -1, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 2, 3)], follow),
         (3, 3, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 2, 2)], "should have been compacted"),

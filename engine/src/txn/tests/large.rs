@@ -20,7 +20,7 @@ fn large(keys: u64) -> World {
 }
 
 /// Evaluates a range directly on the store, without a work limit.
-fn read_at_once(world: &World, request: &RangeRequest) -> crate::request::RangeResponse {
+fn read_directly(world: &World, request: &RangeRequest) -> crate::request::RangeResponse {
     world.store.range(request).expect("a readable revision")
 }
 
@@ -47,7 +47,7 @@ fn deferred_range_sees_only_earlier_writes() {
             .map(|done| {
                 let mut world = large(KEYS);
                 world.run(&txn(steps().into_iter().take(done).collect(), vec![])).unwrap();
-                read_at_once(&world, &request)
+                read_directly(&world, &request)
             })
             .collect();
 
