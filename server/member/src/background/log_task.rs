@@ -23,10 +23,10 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of writes that share one fsync. The engine has few in flight at a time, so this only
 /// bounds memory.
-const SHARED_MAX: usize = 1024;
+const JOBS_PER_SYNC_MAX: usize = 1024;
 
 /// The interval at which a full disk is checked for free space.
-const LOOKS_FOR_ROOM_MS: u64 = 1000;
+const ROOM_CHECK_MS: u64 = 1000;
 
 /// A job for the log task. Jobs are processed in order.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ pub(crate) struct LogTask {
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     /// The time of the next check for free space. `None` unless the disk is full.
-    looks_at: Option<Time>,
+    check_at: Option<Time>,
     /// Jobs that arrived while an append was waiting for free space.
     deferred: Vec<LogJob>,
     /// A durable snapshot covers all entries up to this index.
@@ -107,7 +107,7 @@ fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
 impl LogTask {
     /// Runs until the job channel is closed and drained, or the disk fails.
     pub(crate) async fn run(mut self, failed: mpsc::UnboundedSender<MemberError>) {
-        let ended = match self.work_on().await {
+        let ended = match self.process_jobs().await {
             Ok(()) => self.wal.stop().await,
             failure => failure,
         };
@@ -117,11 +117,11 @@ impl LogTask {
         }
     }
 
-    async fn work_on(&mut self) -> Result<(), DiskError> {
+    async fn process_jobs(&mut self) -> Result<(), DiskError> {
         let mut waiting = Vec::new();
         while self.wait(&mut waiting).await {
             self.work(&mut waiting).await?;
-            self.look_for_room().await?;
+            self.check_room().await?;
         }
         Ok(())
     }
@@ -133,11 +133,11 @@ impl LogTask {
         if !waiting.is_empty() {
             return true;
         }
-        let looks_at = self.room.looks_at;
+        let check_at = self.room.check_at;
         tokio::select! {
             biased;
-            received = self.jobs.recv_many(waiting, SHARED_MAX) => received > 0,
-            () = self.clock.sleep_until(looks_at.unwrap_or_default()), if looks_at.is_some() => true,
+            received = self.jobs.recv_many(waiting, JOBS_PER_SYNC_MAX) => received > 0,
+            () = self.clock.sleep_until(check_at.unwrap_or_default()), if check_at.is_some() => true,
         }
     }
 
@@ -217,11 +217,11 @@ impl LogTask {
             if left.is_empty() {
                 break;
             }
-            self.room_is(false);
+            self.set_has_room(false);
             if self.jobs.is_closed() {
                 return Err(self.wal.no_room());
             }
-            self.clock.sleep_until(self.clock.now().plus_ms(LOOKS_FOR_ROOM_MS)).await;
+            self.clock.sleep_until(self.clock.now().plus_ms(ROOM_CHECK_MS)).await;
             while let Ok(job) = self.jobs.try_recv() {
                 match job {
                     LogJob::RemoveUpTo(index) => self.room.cover(index),
@@ -240,16 +240,16 @@ impl LogTask {
 
     /// Checks that there is space for the reserve and the next segment, so that the engine is notified before
     /// the current segment is full.
-    async fn look_for_room(&mut self) -> Result<(), DiskError> {
-        if self.room.looks_at.is_none_or(|looks_at| looks_at <= self.clock.now()) {
+    async fn check_room(&mut self) -> Result<(), DiskError> {
+        if self.room.check_at.is_none_or(|check_at| check_at <= self.clock.now()) {
             let has_room = self.store.reserve.restore().await? && self.wal.make_room().await?;
-            self.room_is(has_room);
+            self.set_has_room(has_room);
         }
         Ok(())
     }
 
-    fn room_is(&mut self, has_room: bool) {
-        if has_room != self.room.looks_at.is_none() {
+    fn set_has_room(&mut self, has_room: bool) {
+        if has_room != self.room.check_at.is_none() {
             if has_room {
                 tracing::info!("disk space is available for the WAL again");
             } else {
@@ -261,7 +261,7 @@ impl LogTask {
             self.store.reserve.set_disk_full(!has_room);
             drop(self.events.send(Input::LogRoom(has_room).into()));
         }
-        self.room.looks_at = (!has_room).then(|| self.clock.now().plus_ms(LOOKS_FOR_ROOM_MS));
+        self.room.check_at = (!has_room).then(|| self.clock.now().plus_ms(ROOM_CHECK_MS));
     }
 }
 

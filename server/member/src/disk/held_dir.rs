@@ -34,11 +34,11 @@ mod tests {
     fn drop_unlocks_despite_duplicated_descriptor() {
         let dir = tempfile::tempdir().expect("a directory");
         let held = HeldDir::take(dir.path()).expect("the directory is unlocked");
-        let of_a_process_that_starts = held.0.try_clone().expect("a duplicate descriptor");
+        let inherited = held.0.try_clone().expect("a duplicate descriptor");
         let refused = HeldDir::take(dir.path()).map_err(|error| error.kind());
         assert!(matches!(refused, Err(io::ErrorKind::WouldBlock)), "{refused:?}");
         drop(held);
         HeldDir::take(dir.path()).expect("the lock was released");
-        drop(of_a_process_that_starts);
+        drop(inherited);
     }
 }

@@ -24,7 +24,7 @@ const OWNER: &str = "owner";
 pub(crate) const RECOVERED_PREFIX: &str = "recovered-";
 
 /// Whether `path` is the standard location of a member's WAL.
-pub(super) fn is_of_a_log(path: &Path) -> bool {
+pub(super) fn is_wal_path(path: &Path) -> bool {
     path.ends_with(NAME)
 }
 

@@ -169,7 +169,7 @@ impl RealDisk {
 
     /// Selects the thread for `path`. A WAL on its own disk must not wait behind operations on the data disk.
     fn worker_for(&self, path: &Path) -> &Worker {
-        if self.log_dir.is_none() || !path.ancestors().take(2).any(log_dir::is_of_a_log) {
+        if self.log_dir.is_none() || !path.ancestors().take(2).any(log_dir::is_wal_path) {
             return &self.directories;
         }
         let start = || Worker::start("detcd-wal-dir", self.directories.usage.clone());
@@ -232,7 +232,7 @@ impl Disk for RealDisk {
     fn create_dir(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
         let log_dir = self.log_dir.clone();
         self.change(path, move |path| match log_dir {
-            Some(log_dir) if log_dir::is_of_a_log(&path) => log_dir::make(&log_dir, &path),
+            Some(log_dir) if log_dir::is_wal_path(&path) => log_dir::make(&log_dir, &path),
             _ => fs::DirBuilder::new().recursive(true).mode(0o700).create(path),
         })
     }

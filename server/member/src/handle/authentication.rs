@@ -14,7 +14,7 @@ pub(super) const TOKEN_WAIT_MS: u64 = 5_000;
 /// trip to the leader.
 const TOKEN_READ_AFTER_MS: u64 = 100;
 /// The longest interval between two checks for that entry.
-pub(super) const TOKEN_LOOK_MS_MAX: u64 = 64;
+pub(super) const TOKEN_POLL_MS_MAX: u64 = 64;
 
 impl MemberHandle {
     /// Authenticates a client. It waits for a token that another member has just issued.
@@ -22,20 +22,20 @@ impl MemberHandle {
     /// # Errors
     /// Fails if the token is invalid.
     pub(crate) async fn caller(&self, proof: &Proof) -> Result<Caller, RequestError> {
-        self.heard_of(proof).await;
+        self.wait_for_token(proof).await;
         // Read the status before looking up the token (see `callers`).
         let status = self.status.borrow().clone();
         self.callers.caller(proof, &status)
     }
 
-    /// Waits until this member has applied the entry that issued this handle's token, like `heard_of`.
+    /// Waits until this member has applied the entry that issued this handle's token, like `wait_for_token`.
     pub(crate) async fn heard_of_caller(&self) {
-        self.heard_of(&self.proof).await;
+        self.wait_for_token(&self.proof).await;
     }
 
     /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token, or has
     /// established that there is no such entry.
-    async fn heard_of(&self, proof: &Proof) {
+    async fn wait_for_token(&self, proof: &Proof) {
         let Some(index) = self.callers.index_of(proof) else { return };
         let is_needed = |status: &Status| status.auth_enabled && status.applied < index;
         if !is_needed(&self.status.borrow()) {
@@ -43,7 +43,7 @@ impl MemberHandle {
         }
         // This polls because tokio wakes the waiters of a `watch` in random order, which would break the
         // simulator's determinism. The interval grows, so that a forged token costs little.
-        let (began, mut look_ms, mut read) = (self.clock.now(), 1, None);
+        let (began, mut poll_ms, mut read) = (self.clock.now(), 1, None);
         while is_needed(&self.status.borrow())
             && self.clock.now() < began.plus_ms(TOKEN_WAIT_MS)
             && self.status.has_changed().is_ok()
@@ -57,8 +57,8 @@ impl MemberHandle {
                 _ if self.clock.now() >= began.plus_ms(TOKEN_READ_AFTER_MS) => read = self.begin_read(),
                 _ => {}
             }
-            self.clock.sleep_until(self.clock.now().plus_ms(look_ms)).await;
-            look_ms = (2 * look_ms).min(TOKEN_LOOK_MS_MAX);
+            self.clock.sleep_until(self.clock.now().plus_ms(poll_ms)).await;
+            poll_ms = (2 * poll_ms).min(TOKEN_POLL_MS_MAX);
         }
     }
 

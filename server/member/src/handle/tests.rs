@@ -1,6 +1,6 @@
 //! Tests `MemberHandle`, with the test acting as the main loop.
 
-use super::authentication::{TOKEN_LOOK_MS_MAX, TOKEN_WAIT_MS};
+use super::authentication::{TOKEN_POLL_MS_MAX, TOKEN_WAIT_MS};
 use super::*;
 use crate::clock::tests::{Hasty, in_time};
 use crate::encoded_events::EncodedEvents;
@@ -130,7 +130,7 @@ async fn wait_for_forged_token_times_out() {
     let answer = in_time(asker.request(range(), true)).await;
     assert_eq!(answer, Err(RequestError::InvalidAuthToken));
     let waited_ms = main_loop.clock.now().as_ms();
-    assert!((TOKEN_WAIT_MS..=TOKEN_WAIT_MS + TOKEN_LOOK_MS_MAX).contains(&waited_ms), "{waited_ms}");
+    assert!((TOKEN_WAIT_MS..=TOKEN_WAIT_MS + TOKEN_POLL_MS_MAX).contains(&waited_ms), "{waited_ms}");
     let looks = main_loop.clock.sleeps();
     assert!(looks < 100, "polled too often: {looks}");
     // There is no wait if auth is disabled or the member has stopped.

@@ -103,7 +103,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
             recovered = survivor::install(state, disk, &store, &snap, &mut wal).await?;
             (snapshot, replayed) = (recovered.meta.index, None);
         }
-        markers.acquit(&**disk, &data_dir.member()).await?;
+        markers.clear_defects(&**disk, &data_dir.member()).await?;
         evidence = Evidence::default();
     } else if defect == Some(Defect::LostEntries) && !is_isolated {
         for cured in [Defect::LostEntries, Defect::NeedsState] {

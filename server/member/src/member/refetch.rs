@@ -32,7 +32,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The timeouts for finding a source and for each piece of its state, in election timeouts.
-const PATIENCE_TIMEOUTS: u64 = 15;
+const SEARCH_TIMEOUTS: u64 = 15;
 const PIECE_TIMEOUTS: u64 = 60;
 const RETRY_MS: u64 = 500;
 const PROGRESS_INTERVAL_MS: u64 = 5000;
@@ -99,7 +99,7 @@ impl Refetch<'_> {
         if members.is_empty() {
             return Err(RefetchError::Alone);
         }
-        let deadline = clock.now().plus_ms(self.peers.timeouts_ms(PATIENCE_TIMEOUTS));
+        let deadline = clock.now().plus_ms(self.peers.timeouts_ms(SEARCH_TIMEOUTS));
         let mut log_at = clock.now();
         loop {
             if !needs_state && let Some(log) = self.peers.complete(&members, log).await {

@@ -489,7 +489,7 @@ impl Salvage {
         if losses.is_meta_corrupt {
             data_dir.count_boot(meta).await?;
         }
-        data_dir.markers().await?.acquit(&*disk, &data_dir.member()).await?;
+        data_dir.markers().await?.clear_defects(&*disk, &data_dir.member()).await?;
         data_dir.release().await;
         Ok(revision)
     }

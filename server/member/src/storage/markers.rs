@@ -100,7 +100,7 @@ impl Markers {
     }
 
     /// Removes all markers except `Gate`. Used when an operator has chosen to continue from this directory.
-    pub(crate) async fn acquit(&self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    pub(crate) async fn clear_defects(&self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
         for marker in self.0.iter().filter(|marker| **marker != Marker::Gate) {
             marker.remove(disk, member_dir).await?;
         }

@@ -26,7 +26,7 @@ pub async fn every_sentence_holds(machine: &dyn Machine) {
     directories(&*disk, &dir("directories")).await;
     files(&*disk, &dir("files")).await;
     trailers(&*disk, &dir("trailers")).await;
-    calls_that_nobody_awaits(&*disk, &dir("order")).await;
+    unawaited_calls(&*disk, &dir("order")).await;
     renames(&*disk, &dir("renames")).await;
     removals(&*disk, &dir("removals")).await;
     locks(&*disk, &dir("locks")).await;
@@ -97,7 +97,7 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     assert_eq!(list(disk, dir).await, ["file"]);
 }
 
-async fn calls_that_nobody_awaits(disk: &dyn Disk, dir: &Path) {
+async fn unawaited_calls(disk: &dyn Disk, dir: &Path) {
     disk.create_dir(dir).await.unwrap();
     let file = disk.create(&dir.join("file")).await.unwrap();
     for number in 0..100_u8 {

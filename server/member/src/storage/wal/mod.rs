@@ -49,7 +49,7 @@ const FIRST_SEGMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// The temporary file name of a segment that is being created.
 const UNFINISHED: &str = "next.wal.tmp";
 /// The operation that errors name when there is no space for a segment.
-const MAKE_ROOM: &str = "allocate space for";
+const ALLOCATE_OPERATION: &str = "allocate space for";
 
 /// The location and owner of a WAL.
 #[derive(Clone, Debug)]
@@ -193,7 +193,7 @@ impl Wal {
     /// Returns the error for an append that was incomplete because the disk is full.
     pub fn no_room(&self) -> DiskError {
         let path = self.config.dir.join(UNFINISHED);
-        DiskError { operation: MAKE_ROOM, path, cause: io::ErrorKind::StorageFull.into() }
+        DiskError { operation: ALLOCATE_OPERATION, path, cause: io::ErrorKind::StorageFull.into() }
     }
 
     /// Preallocates the next segment once the newest is half full. Returns `false` if the disk is full.
@@ -415,7 +415,7 @@ async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64)
 async fn make_file(disk: &dyn Disk, config: &WalConfig, length: u64) -> Result<Arc<dyn File>, DiskError> {
     let tmp = config.dir.join(UNFINISHED);
     let file = disk.create(&tmp).await.context("create", &tmp)?;
-    file.preallocate(length).await.context(MAKE_ROOM, &tmp)?;
+    file.preallocate(length).await.context(ALLOCATE_OPERATION, &tmp)?;
     Ok(file)
 }
 
