@@ -1,13 +1,13 @@
-//! Our types to those of raft-rs and back, field by field.
+//! Field-by-field conversions between detcd's Raft types and those of raft-rs.
 //!
-//! Nothing outside `raft` sees an `eraftpb` type, and nothing here parses bytes: the protobuf 2 that raft-rs
-//! carries has a known stack overflow (RUSTSEC-2024-0437), so its structs are used as plain structs only.
+//! No `eraftpb` type leaves `raft`, and nothing here parses bytes. raft-rs depends on protobuf 2, which has a
+//! known stack overflow (RUSTSEC-2024-0437), so its messages are used only as plain structs.
 
 use super::{EntryKind, HardState, LogEntry, RaftMessage, RaftMessageKind, SnapshotMeta};
 use crate::ids::MemberId;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 
-/// An entry for raft-rs. `data` is shared, not copied.
+/// `data` is shared, not copied.
 pub(super) fn entry_into_raft(entry: LogEntry) -> Entry {
     let LogEntry { term, index, kind, data } = entry;
     let entry_type = match kind {
@@ -17,7 +17,7 @@ pub(super) fn entry_into_raft(entry: LogEntry) -> Entry {
     Entry { term, index, entry_type, data, ..Entry::default() }
 }
 
-/// An entry from raft-rs. `data` is shared, not copied.
+/// `data` is shared, not copied.
 pub(super) fn entry_from_raft(entry: &Entry) -> LogEntry {
     let kind = match entry.get_entry_type() {
         EntryType::EntryNormal => EntryKind::Commands,
@@ -26,7 +26,7 @@ pub(super) fn entry_from_raft(entry: &Entry) -> LogEntry {
     LogEntry { term: entry.term, index: entry.index, kind, data: entry.data.clone() }
 }
 
-/// Where a snapshot stands, for raft-rs. The state itself never passes through it.
+/// Builds a raft-rs snapshot that has only metadata. The state never passes through raft-rs.
 pub(super) fn snapshot_into_raft(meta: &SnapshotMeta) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let converted = snapshot.mut_metadata();
@@ -36,13 +36,13 @@ pub(super) fn snapshot_into_raft(meta: &SnapshotMeta) -> Snapshot {
     snapshot
 }
 
-/// Who belongs to the cluster, for raft-rs.
+/// Converts a snapshot's voters and learners to a `ConfState`.
 pub(super) fn members_into_raft(meta: &SnapshotMeta) -> ConfState {
     let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
     ConfState { voters: ids(&meta.voters), learners: ids(&meta.learners), ..ConfState::default() }
 }
 
-/// Where a snapshot stands, from raft-rs.
+/// Extracts the metadata of a raft-rs snapshot, with the members sorted.
 pub(super) fn snapshot_from_raft(snapshot: &Snapshot) -> SnapshotMeta {
     let meta = snapshot.get_metadata();
     let sorted = |ids: &[u64]| {
@@ -58,18 +58,15 @@ pub(super) fn snapshot_from_raft(snapshot: &Snapshot) -> SnapshotMeta {
     }
 }
 
-/// The hard state, for raft-rs.
 pub(super) fn hard_state_into_raft(hard_state: &HardState) -> raft::eraftpb::HardState {
     let HardState { term, vote, commit } = *hard_state;
     raft::eraftpb::HardState { term, vote: vote.0, commit, ..Default::default() }
 }
 
-/// The hard state, from raft-rs.
 pub(super) fn hard_state_from_raft(hard_state: &raft::eraftpb::HardState) -> HardState {
     HardState { term: hard_state.term, vote: MemberId(hard_state.vote), commit: hard_state.commit }
 }
 
-/// A message for raft-rs, from `from` to `to`.
 pub(super) fn message_into_raft(from: MemberId, to: MemberId, message: RaftMessage) -> Message {
     let mut converted = Message::default();
     converted.set_msg_type(kind_into_raft(message.kind));
@@ -92,9 +89,10 @@ pub(super) fn message_into_raft(from: MemberId, to: MemberId, message: RaftMessa
     converted
 }
 
-/// A message from raft-rs, and whom it is for.
+/// Converts a raft-rs message, and returns it with its recipient.
 ///
-/// Panics on a kind that does not travel: this driver never lets raft-rs forward a proposal, a read or a transfer.
+/// Panics on a message type that is never sent between members. The driver does not let raft-rs forward
+/// proposals, reads or leadership transfers.
 pub(super) fn message_from_raft(message: &Message) -> (MemberId, RaftMessage) {
     let kind = kind_from_raft(message.get_msg_type())
         .unwrap_or_else(|| panic!("raft made a {:?} to {:x}", message.get_msg_type(), message.to));
@@ -167,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_raft_is_handed_comes_back() {
+    fn entries_snapshots_and_hard_states_round_trip() {
         for kind in [EntryKind::Commands, EntryKind::Membership] {
             let entry = LogEntry { term: 2, index: 3, kind, data: Bytes::from_static(b"data") };
             assert_eq!(entry_from_raft(&entry_into_raft(entry.clone())), entry);
@@ -178,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back() {
+    fn every_message_round_trips() {
         for kind in RaftMessageKind::ALL {
             let message = RaftMessage {
                 kind,

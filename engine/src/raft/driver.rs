@@ -1,8 +1,9 @@
-//! Drives raft-rs: messages, ticks and persisted writes in; messages, records and committed entries out.
+//! Drives raft-rs. Inputs are messages, ticks and completed writes; outputs are messages, WAL records and
+//! committed entries.
 //!
-//! raft-rs 0.7.0 knows the algorithm and leaves a list of duties to its caller (docs/raft-rs-hazards.md); they are
-//! fulfilled here. One [`Driver`] owns one `RawNode` over the in-memory `LogStore`. The engine calls any number of
-//! methods and then [`Driver::take_output`] once, which runs raft's `Ready` loop dry:
+//! raft-rs 0.7.0 implements the algorithm but leaves several duties to its caller (docs/raft-rs-hazards.md),
+//! which this module fulfills. A [`Driver`] owns one `RawNode` backed by the in-memory `LogStore`. The engine
+//! calls any number of methods and then calls [`Driver::take_output`] once, which drains the `Ready` loop:
 //!
 //! ```text
 //!   tick, step, propose, install ──► RawNode ──ready()──► Output.send        leader's appends: at once (thesis 10.2.1)
@@ -11,16 +12,20 @@
 //!   persisted(id) ── on_persist_ready ──┘                 Output.reads       indices that a quorum confirmed
 //! ```
 //!
-//! What leaves when:
-//! - A leader whose term is persisted sends at once, side by side with its own write. Votes and acknowledgements
-//!   leave in `then_send`, behind every record handed out before them. Heartbeat responses do not wait (`backpressure`).
-//! - A commit index alone is not worth an fsync (raft §5.1 does not ask for it): it waits for the next record, or for `record_commit`. After
-//!   a crash it may therefore be behind the applied state; `recover` raises it (raft-rs panics on that).
+//! Ordering of messages and writes:
+//! - A leader whose term is persisted sends immediately, in parallel with its own write. Votes and
+//!   acknowledgements go in `then_send`, so they are sent after all earlier records are durable. Heartbeat
+//!   responses do not wait (`backpressure`).
+//! - A change of only the commit index is not fsynced (Raft §5.1 does not require it). It is written with the
+//!   next record, or after `record_commit`. After a crash it may therefore be behind the applied state, which
+//!   makes raft-rs panic, so `recover` raises it.
 //!
-//! Here is what goes in; `output` is what comes out, `queries` what can be asked, `recover` how it begins.
+//! This file handles inputs. `output` has the outputs, `queries` the accessors, and `recover` the
+//! constructor.
 //!
-//! Deliberately absent: raft-rs's forwarding of proposals and reads (they duplicate and get lost: the engine has
-//! requests of its own), `request_snapshot`, lease reads, joint configurations (`members`).
+//! These raft-rs features are deliberately unused: forwarding of proposals and reads (they can be duplicated
+//! or lost, so the engine forwards requests itself), `request_snapshot`, lease reads, and joint
+//! configurations (`members`).
 
 mod backpressure;
 mod catch_up;
@@ -61,29 +66,30 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, SnapshotStatus};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Repeating more than this at every health check would congest a link that is merely slow.
+/// Resending more than this at every health check would congest a link that is merely slow.
 const RESENT_ENTRIES_MAX: u64 = 64;
 const RESENT_BYTES_MAX: usize = 16 * 1024;
 
-/// A read that waits for a quorum's confirmation. Never used twice by one boot of a member: raft-rs matches heartbeat
-/// answers with reads by it, and a late answer to an old read must not confirm a new one (etcd-io/raft #397).
+/// Identifies a read that is waiting for confirmation by a quorum. Tickets are never reused within a boot,
+/// because raft-rs matches heartbeat responses to reads by ticket, and a late response for an old read must
+/// not confirm a new one (etcd-io/raft #397).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadTicket(pub u64);
 
-/// Where a member stands in an election.
+/// A member's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Follows a leader, or waits for one. Learners are followers for ever.
+    /// Follows a leader, or waits for one. Learners always have this role.
     Follower,
-    /// Asks whether an election could be won (thesis 9.6).
+    /// Is requesting pre-votes, to check that it could win an election (thesis 9.6).
     PreCandidate,
-    /// Asks for votes.
+    /// Is requesting votes.
     Candidate,
-    /// Leads.
+    /// Is the leader of the current term.
     Leader,
 }
 
-/// One member's raft.
+/// The Raft node of one member.
 pub struct Driver {
     raw: RawNode<LogStore>,
     me: MemberId,
@@ -95,21 +101,22 @@ pub struct Driver {
     catch_up: CatchUp,
     send_windows: BTreeMap<MemberId, SendWindow>,
     failover: Option<Failover>,
-    /// This member lets the others campaign first.
+    /// Whether this member delays its campaigns so that others campaign first.
     is_reluctant: bool,
     is_congested: bool,
     is_suspended: bool,
-    /// The suspension is final.
+    /// Whether the suspension is permanent.
     is_quarantined: bool,
-    /// Without it, a leader's first entry is empty.
+    /// If `None`, a new leader's first entry is empty.
     first_entries: Option<FirstEntries>,
-    /// The last term whose first entry has got its ID here.
+    /// The last term whose first entry this member has filled with an ID.
     identified_term: u64,
-    /// A pre-vote can raise the commit index without the term. A leader from before its sender's term may lack those entries.
+    /// A pre-vote can raise the commit index without raising the term. A leader of an earlier term than the
+    /// pre-vote's sender may lack those entries.
     commit_term_min: u64,
     /// How much longer the election timer waits for slow votes.
     vote_ticks: usize,
-    /// Since the last leader, syncing a term has taken more than half an election timeout.
+    /// Whether syncing a term has taken more than half an election timeout since there was last a leader.
     has_slow_votes: bool,
     /// The first term since the last one with a leader.
     leaderless_term: Option<u64>,
@@ -118,31 +125,31 @@ pub struct Driver {
     next_tick_at: Time,
     /// Ticks up to this time are not late. See `defer_ticks`.
     deferred_until: Time,
-    /// In order of id.
+    /// Ordered by ID.
     in_flight: VecDeque<InFlight>,
     last_persist: PersistId,
-    /// The term that is persisted here. A leader of a newer one must not send anything yet.
+    /// The latest persisted term. A leader of a newer term must not send anything yet.
     persisted_term: u64,
-    /// Committed by the hard state that is persisted here.
+    /// The commit index of the persisted hard state.
     persisted_commit: u64,
-    /// Committed entries from a change of members on, until that commit is persisted.
+    /// Committed entries from a membership change onward, held back until their commit index is persisted.
     held: Vec<LogEntry>,
-    /// A hard state that only moved its commit: goes with the next record.
+    /// A hard state in which only the commit index changed. It is written with the next record.
     waiting_hard_state: Option<HardState>,
-    /// It is written without waiting for a record.
+    /// Whether to write `waiting_hard_state` without waiting for another record.
     is_commit_due: bool,
-    /// The last one handed to the disk.
+    /// The last hard state that was submitted for writing.
     last_hard_state: HardState,
-    /// The last entry of the log that changes members, as far as it is not replaced.
+    /// The index of the last membership change in the log, or 0 if that entry was overwritten.
     last_change: u64,
-    /// The last entry delivered in `committed`, or the snapshot installed.
+    /// The index of the last entry delivered in `committed`, or of the installed snapshot.
     delivered: u64,
-    /// What the engine applied; raft hears of it as far as it is persisted.
+    /// The engine's applied index. It is reported to raft-rs only up to the persisted index.
     applied: u64,
     last_read: ReadTicket,
     reads: BTreeSet<ReadTicket>,
     reads_dropped: Vec<ReadTicket>,
-    /// Under which (term, role) `reads` were asked.
+    /// The term and role in which `reads` were requested.
     reads_under: (u64, Role),
 }
 
@@ -160,8 +167,9 @@ impl std::fmt::Debug for Driver {
 }
 
 impl Driver {
-    /// Proposes one entry. False where this member does not lead, hands leadership on, or has too much uncommitted
-    /// already: try again later, or elsewhere. Raft must not forward it: docs/raft-rs-hazards.md#forwarded-proposals.
+    /// Proposes one entry. Returns false if this member is not the leader, is transferring leadership, or has
+    /// too much uncommitted data; the caller should retry later or on another member. raft-rs must not
+    /// forward the proposal: docs/raft-rs-hazards.md#forwarded-proposals.
     pub fn propose(&mut self, data: Bytes) -> bool {
         if !self.is_leader() {
             return false;
@@ -174,7 +182,8 @@ impl Driver {
         self.raw.raft.step(message).is_ok()
     }
 
-    /// A message of another member. Refused, never fatal, where raft-rs could not take it.
+    /// Processes a message from a peer. Messages that raft-rs cannot handle safely are rejected with an
+    /// error.
     pub fn step(&mut self, from: MemberId, message: RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         if kind == RaftMessageKind::Snapshot {
@@ -184,8 +193,9 @@ impl Driver {
         self.step_checked(from, message)
     }
 
-    /// Whether the state that this message announces may be taken up. Only the leader of the present term sends one,
-    /// and only to a member that has answered it: so this member knows who that is.
+    /// Checks whether the snapshot that this message announces may be received. Only the current term's
+    /// leader sends snapshots, and only to members that have responded to it, so the sender must be the known
+    /// leader.
     pub fn admits_snapshot(&self, from: MemberId, message: &RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         let malformed = |problem: String| StepRefused::Malformed { kind, from, problem };
@@ -201,8 +211,8 @@ impl Driver {
         }
     }
 
-    /// A snapshot message whose state has arrived whole. If raft takes it, the next output says `installed`;
-    /// otherwise the state here is newer and stays.
+    /// Processes a snapshot message whose state has been fully received. If Raft accepts it, the next output
+    /// has `installed` set. Otherwise the local state is newer and is kept.
     pub fn install(&mut self, from: MemberId, message: RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         let malformed = |problem: String| StepRefused::Malformed { kind, from, problem };
@@ -220,7 +230,7 @@ impl Driver {
             return Ok(());
         }
         check_here(&self.raw.raft, from, &mut message)?;
-        // A member that campaigns does not hear the leader, so it still counts as missing.
+        // A campaigning member is not receiving the leader's messages, so it still counts as missing.
         if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
             self.witnesses.heard(from);
         }
@@ -236,8 +246,8 @@ impl Driver {
             return Ok(());
         }
         let could_win = match kind {
-            // A vote can be answered before the engine hears that the write it waited for is persisted; raft-rs
-            // asserts that a new leader's log is.
+            // A vote response can arrive before the engine is notified that the preceding write is durable,
+            // and raft-rs asserts that a new leader's log is persisted.
             RaftMessageKind::VoteResponse => self.role() != Role::Candidate || self.is_log_persisted(),
             RaftMessageKind::TimeoutNow => self.can_campaign(),
             _ => true,
@@ -258,16 +268,17 @@ impl Driver {
         result.map_err(|_| StepRefused::NotAMember { kind, from })
     }
 
-    /// Asks a quorum whether this member still leads. `None` where it does not, or cannot know what is committed
-    /// yet. The answer comes in `Output::reads` or `Output::reads_dropped`; without a quorum, not before this
-    /// member steps down for want of one (check-quorum, one to two election timeouts).
+    /// Starts a read-index round to confirm leadership with a quorum. Returns `None` if this member is not
+    /// the leader or has not yet committed an entry of its term. The result appears in `Output::reads` or
+    /// `Output::reads_dropped`. Without a quorum, the read is dropped only when check-quorum makes this
+    /// member step down, after one to two election timeouts.
     pub fn read_index(&mut self) -> Option<ReadTicket> {
         if !self.can_read() {
             return None;
         }
         self.last_read = ReadTicket(self.last_read.0 + 1);
-        // Boot and counter make a context that no heartbeat answer in flight can carry:
-        // docs/raft-rs-hazards.md#read-contexts.
+        // The boot number and counter make the context unique, so no heartbeat response in flight can match
+        // it: docs/raft-rs-hazards.md#read-contexts.
         let mut context = self.boot.to_be_bytes().to_vec();
         context.extend_from_slice(&self.last_read.0.to_be_bytes());
         self.raw.read_index(context);
@@ -277,7 +288,7 @@ impl Driver {
         Some(self.last_read)
     }
 
-    /// This persist and all before it are durable.
+    /// Reports that this write and all earlier ones are durable.
     pub fn persisted(&mut self, id: PersistId) {
         assert!(
             id <= self.last_persist,
@@ -296,7 +307,7 @@ impl Driver {
         }
     }
 
-    /// The state has applied up to here.
+    /// Reports that the entries up to `index` have been applied.
     pub fn applied(&mut self, index: u64) {
         // I3
         assert!(
@@ -309,21 +320,21 @@ impl Driver {
         self.tell_applied();
     }
 
-    /// What a follower that lags behind the log would be sent: the latest applied state.
+    /// Records the latest applied state as the snapshot for followers that need entries older than the log.
     pub fn set_snapshot(&mut self, meta: SnapshotMeta) {
         assert!(meta.index <= self.applied, "a snapshot at {} beyond applied {}", meta.index, self.applied);
         self.raw.mut_store().set_snapshot(meta);
         self.truncate();
     }
 
-    /// Messages to this member do not get through.
+    /// Reports that messages to a member cannot be delivered.
     pub fn report_unreachable(&mut self, to: MemberId) {
         if self.is_leader() {
             self.raw.report_unreachable(to.0);
         }
     }
 
-    /// A snapshot sent to a member has arrived whole, or will not. Raft sends that member nothing until it hears.
+    /// Reports whether a snapshot was delivered. Until then, Raft pauses replication to that member.
     pub fn report_snapshot(&mut self, to: MemberId, delivered: bool) {
         if to.is_witness() {
             self.witnesses.snapshot_ended(to);
@@ -337,20 +348,21 @@ impl Driver {
         }
     }
 
-    /// Hands leadership on, if this member leads.
+    /// Starts a leadership transfer. Does nothing unless this member is the leader.
     pub fn transfer_leader(&mut self, to: MemberId) {
         if self.is_leader() {
             self.raw.transfer_leader(to.0);
         }
     }
 
-    /// Tells a follower to campaign at once, for a leader that cannot learn whether it has the whole log. The voters check that.
+    /// Makes a follower campaign immediately. Used when the leader cannot confirm that the follower has the
+    /// whole log; the voters check that instead.
     pub(crate) fn urge_campaign(&mut self, to: MemberId) {
         self.raw.raft.send_timeout_now(to.0);
     }
 
-    /// Repeats the request to campaign if a transfer to this member has come that far, and otherwise the entries that it lacks.
-    /// raft-rs repeats those only after a heartbeat's round trip, which a lossy link rarely completes.
+    /// Resends `TimeoutNow` if the transferee has the whole log, and otherwise the entries that it lacks.
+    /// raft-rs resends them only after a heartbeat round trip, which rarely completes on a lossy link.
     pub(crate) fn repeat_transfer(&mut self, to: MemberId, resends_entries: bool) {
         let Some((theirs, _)) = self.has_of_log(to) else { return };
         if theirs == self.last_index() {
@@ -376,14 +388,15 @@ impl Driver {
         self.is_reluctant = is_reluctant && !self.is_only_successor();
     }
 
-    /// Every write of the log that was handed out is persisted.
+    /// Whether all log writes submitted so far are durable.
     fn is_log_persisted(&self) -> bool {
         self.last_index() == self.persisted_index() && !self.in_flight.iter().any(|write| write.has_log)
     }
 
-    /// Whether raft-rs can begin an election right now. A follower whose installed snapshot is not persisted yet has
-    /// no entries between `applied` and the log, which `hup` reads. A lone voter wins at once and must have its log
-    /// persisted: docs/raft-rs-hazards.md#elections-with-an-unpersisted-log.
+    /// Whether raft-rs can safely start an election. While an installed snapshot is not yet persisted, the
+    /// entries between `applied` and the start of the log are missing, and `hup` reads them. A single voter
+    /// wins immediately, so its log must be persisted:
+    /// docs/raft-rs-hazards.md#elections-with-an-unpersisted-log.
     fn can_campaign(&self) -> bool {
         if self.me.is_witness() {
             return false;
@@ -396,8 +409,8 @@ impl Driver {
         self.is_leader() || (is_contiguous && (!raft.prs().is_singleton() || self.is_log_persisted()))
     }
 
-    /// Reads asked under another role or term are lost: raft-rs drops them in silence, and an answer that still came
-    /// would confirm a leader that has been deposed.
+    /// Fails pending reads when the role or term changes. raft-rs drops them silently, and a late response
+    /// would confirm a deposed leader.
     fn note_role(&mut self) {
         self.identify_new_epoch();
         let under = (self.term(), self.role());
@@ -409,8 +422,8 @@ impl Driver {
         }
     }
 
-    /// An installed snapshot is beyond what raft-rs counts as persisted, for a while:
-    /// docs/raft-rs-hazards.md#applied-beyond-persisted.
+    /// Reports the applied index to raft-rs, capped at its persisted index, which an installed snapshot
+    /// temporarily exceeds: docs/raft-rs-hazards.md#applied-beyond-persisted.
     fn tell_applied(&mut self) {
         let log = &self.raw.raft.raft_log;
         let index = self.applied.min(log.committed).min(log.persisted);

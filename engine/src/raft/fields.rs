@@ -1,12 +1,12 @@
-//! How entries, the hard state and a snapshot's place are laid out in bytes: once, for the write-ahead log and for
-//! peer frames alike. Byte by byte in docs/data-format.md.
+//! The encoding of entries, hard states and snapshot metadata, shared by the WAL and peer frames.
+//! docs/data-format.md specifies the layout.
 
 use super::{EntryKind, HardState, LogEntry, SnapshotMeta};
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::ids::MemberId;
 use bytes::Bytes;
 
-/// Term, index, kind, the length of the data.
+/// Term, index, kind and data length.
 const ENTRY_BYTES_MIN: usize = 8 + 8 + 1 + 4;
 
 pub(crate) fn put_hard_state(out: &mut Vec<u8>, hard_state: &HardState) {
@@ -65,8 +65,8 @@ pub(crate) fn put_entries(out: &mut Vec<u8>, entries: &[LogEntry]) {
     }
 }
 
-/// Entries that own their data: one that is kept for long must not pin what it was read from, a whole segment or a
-/// frame with a hundred others.
+/// Decodes entries and copies their data, so that a long-lived entry does not keep a whole segment or frame
+/// alive.
 pub(crate) fn entries(decoder: &mut Decoder) -> Result<Vec<LogEntry>, DecodeError> {
     let count = decoder.count("entries", ENTRY_BYTES_MIN)?;
     let mut entries = Vec::new();
@@ -84,12 +84,12 @@ pub(crate) fn entries(decoder: &mut Decoder) -> Result<Vec<LogEntry>, DecodeErro
     Ok(entries)
 }
 
-/// A copy of its own.
+/// Copies a slice, so that it does not keep its source buffer alive.
 pub(crate) fn owned(slice: Bytes) -> Bytes {
     Bytes::copy_from_slice(&slice)
 }
 
-/// What `put_entries` will write for one entry.
+/// The encoded size of one entry in `put_entries`.
 pub(crate) fn entry_bytes(entry: &LogEntry) -> usize {
     ENTRY_BYTES_MIN + entry.data.len()
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_of_what_cannot_follow_is_refused_by_itself() {
+    fn decode_rejects_count_exceeding_input() {
         let entry = LogEntry { term: 1, index: 1, kind: EntryKind::Commands, data: Bytes::new() };
         let mut out = Vec::new();
         put_entries(&mut out, &vec![entry.clone(); 3]);

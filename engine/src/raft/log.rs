@@ -1,9 +1,9 @@
-//! The tail of the log, in memory: what raft-rs reads.
+//! The in-memory tail of the log, which implements raft-rs's `Storage`.
 //!
-//! An entry is here from the moment raft hands it out, before it is persisted: raft counts persisted entries itself
-//! (`on_persist_ready`). Entries that are applied and persisted leave at the front when the log outgrows its bound. If the
-//! server can read them back from the WAL, their terms stay (`driver/catch_up.rs`). A follower that needs older entries
-//! gets a snapshot.
+//! An entry is added as soon as raft-rs emits it, before it is persisted; raft-rs tracks persistence itself
+//! (`on_persist_ready`). Applied and persisted entries are evicted from the front when the log exceeds its
+//! limit. If the server can read them back from the WAL, their terms are retained (`driver/catch_up.rs`). A
+//! follower that needs older entries gets a snapshot.
 //!
 //! ```text
 //!   base (index, term)   entries: base + 1 ..= last
@@ -17,7 +17,7 @@ use raft::eraftpb::{Entry, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use std::collections::VecDeque;
 
-/// What an entry occupies besides its data: the struct, the deque's slot, the buffer's header. Approximate.
+/// The approximate memory overhead of an entry: the struct, the deque slot and the buffer header.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The tail of the log.
@@ -25,24 +25,25 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 pub(super) struct LogStore {
     /// Read once, by `RawNode::new`.
     first_hard_state: HardState,
-    /// The entry before the first one kept; (0, 0) for a log from its beginning.
+    /// The index and term that precede the first entry; (0, 0) if nothing was truncated.
     base: (u64, u64),
-    /// Contiguous, the first at `base.0 + 1`.
+    /// Contiguous, starting at `base.0 + 1`.
     entries: VecDeque<Entry>,
-    /// Of `entries`, overhead included.
+    /// The size of `entries`, including overhead.
     bytes: usize,
-    /// The latest applied state: what `Storage::snapshot` answers.
+    /// The latest applied state, returned by `Storage::snapshot`.
     snapshot: SnapshotMeta,
-    /// The entries up to `base` that can be read from the WAL; `None` if the server does not read it.
+    /// The terms of the entries up to `base` that can be read from the WAL; `None` if the server does not
+    /// read it.
     wal: Option<Terms>,
-    /// The WAL lacks the entries up to here, even if they are still in memory.
+    /// The entries up to this index were removed from the WAL, even if they are still in memory.
     wal_base: u64,
     /// Consecutive entries from the WAL, while they are being sent.
     lent: VecDeque<Entry>,
 }
 
 impl LogStore {
-    /// The log as recovered, `entries` starting right after `meta`.
+    /// Creates the log from recovered `entries`, which must directly follow `meta`.
     pub(super) fn new(hard_state: HardState, meta: SnapshotMeta, entries: Vec<Entry>) -> LogStore {
         let base = (meta.index, meta.term);
         let mut log = LogStore {
@@ -76,7 +77,7 @@ impl LogStore {
         self.wal_base
     }
 
-    /// From now on, entries that leave memory stay readable. `recovered` is what the WAL held at the start.
+    /// Keeps evicted entries readable through the WAL. `recovered` has the terms of the WAL at startup.
     pub(super) fn extend_to_wal(&mut self, recovered: Option<Terms>) {
         let (index, term) = self.base;
         let mut terms =
@@ -110,7 +111,7 @@ impl LogStore {
         self.base.0 + self.entries.len() as u64
     }
 
-    /// What the entries kept occupy.
+    /// The size of the entries in memory.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -127,7 +128,7 @@ impl LogStore {
         self.entries.get(at).map(|entry| entry.term)
     }
 
-    /// Adds entries, in place of whatever was at their indices and after.
+    /// Appends entries, overwriting any existing entries from their first index on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         probe!("entries_replaced_ten", self.last() + 1 >= first.index + 10);
@@ -150,7 +151,7 @@ impl LogStore {
         }
     }
 
-    /// Starts over after an installed snapshot.
+    /// Clears the log after a snapshot is installed.
     pub(super) fn reset(&mut self, meta: SnapshotMeta) {
         self.entries.clear();
         self.bytes = 0;
@@ -163,7 +164,7 @@ impl LogStore {
         &self.snapshot
     }
 
-    /// The latest applied state moved on.
+    /// Advances the snapshot to the latest applied state.
     pub(super) fn set_snapshot(&mut self, meta: SnapshotMeta) {
         assert!(
             meta.index >= self.snapshot.index,
@@ -174,8 +175,8 @@ impl LogStore {
         self.snapshot = meta;
     }
 
-    /// Lets entries go from the front until at most `bytes_max` are kept, none above `index_max`, none that a
-    /// snapshot would not replace.
+    /// Evicts entries from the front until at most `bytes_max` remain. Never evicts beyond `index_max` or the
+    /// snapshot's index.
     pub(super) fn truncate(&mut self, bytes_max: usize, index_max: u64) {
         let index_max = index_max.min(self.snapshot.index);
         while self.bytes > bytes_max && self.first() <= index_max {
@@ -222,7 +223,7 @@ impl Storage for LogStore {
         let mut found = Vec::new();
         for entry in entries.range(at(low)..at(high)) {
             bytes += entry_bytes(entry) as u64;
-            // The first one always goes, however large: raft could never move past it otherwise.
+            // Always return the first entry, however large, or Raft could never get past it.
             if bytes > bytes_max && !found.is_empty() {
                 break;
             }
@@ -248,7 +249,7 @@ impl Storage for LogStore {
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // Raft ends the process on a snapshot of index 0, and on any error but this one.
+        // raft-rs panics on a snapshot with index 0, and on any other error than this one.
         if self.snapshot.index == 0 || self.snapshot.index < request_index.max(self.base.0) {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_replaces_all_from_its_index() {
+    fn append_overwrites_entries_from_its_index() {
         let mut log = log(5);
         log.append(&[entry(3, 2)]);
         assert_eq!((log.last(), log.term_at(2), log.term_at(3), log.term_at(4)), (3, Some(1), Some(2), None));
@@ -281,10 +282,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_is_not_applied_or_not_in_a_snapshot_is_truncated() {
+    fn truncate_keeps_unapplied_and_unsnapshotted_entries() {
         let mut log = log(5);
         log.truncate(0, 4);
-        assert_eq!(log.first(), 1, "the snapshot stands at 0");
+        assert_eq!(log.first(), 1, "the snapshot is at index 0");
         log.set_snapshot(SnapshotMeta { index: 4, term: 1, ..SnapshotMeta::default() });
         log.truncate(0, 3);
         assert_eq!((log.first(), log.term_at(3), log.term_at(2)), (4, Some(1), None));
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_left_memory_are_lent_from_the_wal() {
+    fn evicted_entries_are_served_from_wal() {
         let mut log = log(5);
         log.extend_to_wal(None);
         log.set_snapshot(SnapshotMeta { index: 4, term: 1, ..SnapshotMeta::default() });
@@ -312,16 +313,16 @@ mod tests {
     }
 
     #[test]
-    fn a_bounded_read_gives_one_entry_at_least() {
+    fn bounded_read_returns_at_least_one_entry() {
         let log = log(5);
         let count = |bytes: u64| log.entries(1, 6, bytes, GetEntriesContext::empty(false)).unwrap().len();
         assert_eq!((count(0), count(500), count(u64::MAX)), (1, 2, 5));
     }
 
     #[test]
-    fn a_snapshot_below_the_log_is_not_offered() {
+    fn empty_or_outdated_snapshot_is_unavailable() {
         let mut log = log(5);
-        assert!(log.snapshot(0, 2).is_err(), "index 0 would end the process");
+        assert!(log.snapshot(0, 2).is_err(), "raft-rs would panic on index 0");
         log.set_snapshot(SnapshotMeta { index: 4, term: 1, ..SnapshotMeta::default() });
         assert_eq!(log.snapshot(0, 2).unwrap().get_metadata().index, 4);
         assert!(log.snapshot(5, 2).is_err());

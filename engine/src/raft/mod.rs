@@ -1,4 +1,4 @@
-//! Consensus: what is asked of `raft` (tikv/raft-rs 0.7.0), and what it asks of us.
+//! Consensus: the Raft types, and the integration with the `raft` crate (tikv/raft-rs 0.7.0).
 
 mod convert;
 pub mod driver;
@@ -22,38 +22,40 @@ pub use validate::proves_loss;
 use crate::ids::MemberId;
 use bytes::Bytes;
 
-/// Raft's message, in types of our own: bytes from outside are never parsed by protobuf 2 (RUSTSEC-2024-0437).
+/// A Raft message. It uses detcd's own types so that protobuf 2 never parses external bytes
+/// (RUSTSEC-2024-0437).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RaftMessage {
-    /// Which of raft's messages.
+    /// The message type.
     pub kind: RaftMessageKind,
     /// The sender's term; 0 for a local message.
     pub term: u64,
     /// Term of the entry at `index`.
     pub log_term: u64,
-    /// The entry before `entries`, or the one acknowledged or refused.
+    /// The index that precedes `entries`, or the index that is acknowledged or rejected.
     pub index: u64,
-    /// To append.
+    /// The entries to append.
     pub entries: Vec<LogEntry>,
-    /// Committed as the sender knows it.
+    /// The sender's commit index.
     pub commit: u64,
     /// Term of the entry at `commit`, in election messages and heartbeats. 0 if unknown.
     pub commit_term: u64,
-    /// Refused.
+    /// Whether the request was rejected.
     pub reject: bool,
-    /// Where the sender's log may match.
+    /// In a rejection, the highest index at which the sender's log may match.
     pub reject_hint: u64,
-    /// The snapshot that a `Snapshot` message announces; its state travels apart, in chunks.
+    /// The metadata of a `Snapshot` message. The state is sent separately, in chunks.
     pub snapshot: Option<SnapshotMeta>,
-    /// Of heartbeats that confirm a read, of votes in a leadership transfer. An engine sends a snapshot's history here.
+    /// Used by heartbeats that confirm a read and by votes in a leadership transfer. The engine also sends a
+    /// snapshot's history in this field.
     pub context: Bytes,
-    /// raft-rs: a follower asks for a snapshot at least this new.
+    /// raft-rs's field for a follower to request a snapshot of at least this index.
     pub request_snapshot: u64,
-    /// raft-rs: the sender's election priority, which detcd does not use. An engine sends the ID of a term here.
+    /// raft-rs's election priority, which detcd does not use. The engine sends a term's ID in this field.
     pub priority: i64,
 }
 
-/// The messages of raft that travel between members.
+/// The types of Raft messages that are sent between members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named in the raft paper and in raft-rs")]
 pub enum RaftMessageKind {
@@ -71,7 +73,7 @@ pub enum RaftMessageKind {
 }
 
 impl RaftMessageKind {
-    /// Asks for a vote or gives one, or would.
+    /// Whether this is a vote or pre-vote request or response.
     pub fn is_of_an_election(self) -> bool {
         use RaftMessageKind::{PreVote, PreVoteResponse, Vote, VoteResponse};
         matches!(self, Vote | VoteResponse | PreVote | PreVoteResponse)
@@ -79,7 +81,7 @@ impl RaftMessageKind {
 }
 
 impl RaftMessageKind {
-    /// Each once.
+    /// All message types.
     pub const ALL: [RaftMessageKind; 10] = [
         RaftMessageKind::Append,
         RaftMessageKind::AppendResponse,
@@ -94,80 +96,79 @@ impl RaftMessageKind {
     ];
 }
 
-/// One position of the log.
+/// A Raft log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogEntry {
-    /// Of the leader that proposed it.
+    /// The term of the leader that proposed it.
     pub term: u64,
-    /// Its position.
+    /// Its index in the log.
     pub index: u64,
-    /// What it carries.
+    /// The type of its payload.
     pub kind: EntryKind,
-    /// Commands as `command::EntryBuilder` puts them together; empty for a new leader's first entry.
+    /// Commands encoded by `command::EntryBuilder`. A new leader's first entry is empty or holds the term's ID.
     pub data: Bytes,
 }
 
-/// What a log entry carries.
+/// The payload type of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Commands.
+    /// A batch of commands.
     #[default]
     Commands,
-    /// One command, which changes who is a member.
+    /// A single command that changes the membership.
     Membership,
 }
 
-/// What raft must never forget (raft §5.1), and may (commit).
+/// Raft's persistent state (Raft §5.1). The term and vote must survive a crash; the commit index may lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Current term.
     pub term: u64,
-    /// Whom this member voted for in it; `MemberId(0)` for nobody.
+    /// The member voted for in this term; `MemberId(0)` for none.
     pub vote: MemberId,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// Where a snapshot stands in the log.
+/// A snapshot's log position and membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last entry in it.
+    /// The index of the last entry that it includes.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// Who votes, ascending.
+    /// The voters, in ascending order.
     pub voters: Vec<MemberId>,
-    /// Who only listens, ascending.
+    /// The learners, in ascending order.
     pub learners: Vec<MemberId>,
 }
 
-/// One record of the write-ahead log. What must be durable together is one record: a torn one is as if never
-/// written.
+/// A record of the write-ahead log, and the unit of atomicity: recovery discards a torn record entirely.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogRecord {
-    /// Entries and the hard state that goes with them. An entry at an index that is already there replaces it and
-    /// all after it.
+    /// Entries and the accompanying hard state. An entry at an existing index replaces that entry and all
+    /// later ones.
     Append {
-        /// Where it changed.
+        /// `None` if it is unchanged.
         hard_state: Option<HardState>,
         /// May be empty.
         entries: Vec<LogEntry>,
     },
-    /// The leader's snapshot replaced everything before; its file is durable already.
+    /// The leader's snapshot replaced the whole log. Its file is already durable.
     Installed {
-        /// The hard state that goes with it; its commit is not below `meta.index`.
+        /// The accompanying hard state, whose commit index is at least `meta.index`.
         hard_state: HardState,
-        /// Which snapshot.
+        /// The installed snapshot.
         meta: SnapshotMeta,
     },
 }
 
-/// The log after the newest snapshot, as a data directory held it.
+/// The log after the newest snapshot, as recovered from a data directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RecoveredLog {
     /// Term, vote and commit.
     pub hard_state: HardState,
-    /// Contiguous, the first one right after the snapshot.
+    /// Contiguous, starting directly after the snapshot.
     pub entries: Vec<LogEntry>,
 }
 

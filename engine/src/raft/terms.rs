@@ -11,7 +11,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    /// An empty log that follows this position.
+    /// Creates an empty log that follows this position.
     pub(crate) fn after(index: u64, term: u64) -> Terms {
         Terms { base: (index, term), runs: Vec::new(), last_index: index }
     }

@@ -1,7 +1,7 @@
-//! Golden scripts: a small cluster of drivers whose network and disks do only what the script says.
+//! Golden-script tests of a small cluster of drivers. The script controls the network and the disks.
 //!
-//! A member's disk is the list of records that it was told are durable; a crash loses the rest. Messages wait in
-//! one queue. The state is the list of applied commands.
+//! A member's disk is the list of its durable records; a crash loses all others. Messages wait in a single
+//! queue. The state is the list of applied commands.
 
 mod script;
 mod send_window;
@@ -32,14 +32,14 @@ struct Member {
     now: Time,
     boot: u32,
     disk: Vec<LogRecord>,
-    /// The durable snapshots' files, oldest first.
+    /// The durable snapshots, oldest first.
     snapshots: Vec<(SnapshotMeta, Vec<String>)>,
     unsynced: VecDeque<PersistRequest>,
     unheard: VecDeque<PersistRequest>,
     state: Vec<String>,
     meta: SnapshotMeta,
     role: Role,
-    /// The state that came with the last snapshot message.
+    /// The state received with the last snapshot message.
     received: Option<Vec<String>>,
 }
 
@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     fn driver(&mut self, id: u64) -> &mut Driver {
-        self.member(id).driver.as_mut().expect("the member runs")
+        self.member(id).driver.as_mut().expect("the member is running")
     }
 
     fn say(&mut self, line: String) {
@@ -144,7 +144,7 @@ impl Cluster {
             replay.push(record.clone())?;
         }
         let is_known = |(meta, _): &&(SnapshotMeta, Vec<String>)| replay.vouches_for(meta.index, meta.term);
-        let (meta, state) = member.snapshots.iter().rfind(is_known).expect("the first one").clone();
+        let (meta, state) = member.snapshots.iter().rfind(is_known).expect("the initial snapshot is valid").clone();
         let log = replay.finish(&meta)?;
         let driver = Driver::recover(&config, &meta, log, id, member.now);
         member.boot = boot;
@@ -160,7 +160,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes a member's output and does everything but the disk.
+    /// Processes a member's output. Writes are only queued.
     fn handle(&mut self, id: u64) {
         let terse = self.is_terse;
         let output = self.driver(id).take_output();
@@ -235,7 +235,7 @@ impl Cluster {
         }
     }
 
-    /// A packet arrives, unless its way is cut or nobody is there.
+    /// Steps a packet. Returns false if either side is partitioned or the recipient is down.
     fn receive(&mut self, packet: Packet) -> bool {
         let Packet { from, to, message, state } = packet;
         let is_cut = self.cut.contains(&to) || self.cut.contains(&from);
@@ -375,7 +375,7 @@ impl Cluster {
     }
 }
 
-/// Member 1 of three, with a snapshot of term 3 and a log that gave member 2 its vote in this term.
+/// Member 1 of three, with a snapshot of term 3 and a vote for member 2 in term `voted_in`.
 fn recovered(voted_in: u64) -> Driver {
     let config = Config::new(MemberId(1), ClusterId(1));
     let voters = (1..=3).map(MemberId).collect();
@@ -385,10 +385,10 @@ fn recovered(voted_in: u64) -> Driver {
     Driver::recover(&config, &meta, log, 1, Time::ZERO)
 }
 
-/// A log may say less of terms than the snapshot: a vote of an earlier term is none in the snapshot's. One of the same
-/// term stays given.
+/// The log's term may be behind the snapshot's. A vote from an earlier term is then cleared, but a vote from
+/// the snapshot's term is kept.
 #[test]
-fn a_vote_is_kept_for_its_term_alone() {
+fn recovery_keeps_vote_only_for_its_term() {
     let vote_for_3 = |voted_in| {
         let mut driver = recovered(voted_in);
         let vote = RaftMessage {
@@ -398,7 +398,7 @@ fn a_vote_is_kept_for_its_term_alone() {
             log_term: 3,
             ..RaftMessage::default()
         };
-        driver.step(MemberId(3), vote).expect("a vote can be asked for at any time");
+        driver.step(MemberId(3), vote).expect("a vote request is always accepted");
         let Output { send, persist, .. } = driver.take_output();
         let said = send.into_iter().chain(persist.into_iter().flat_map(|persist| persist.then_send));
         said.map(|(to, message)| (to, message.kind, message.term, message.reject)).collect::<Vec<_>>()
@@ -408,9 +408,9 @@ fn a_vote_is_kept_for_its_term_alone() {
     assert_eq!(vote_for_3(3), answer(true));
 }
 
-/// Entries of a term that the log does not know would be refused at the next start.
+/// Recovery would reject entries whose term is above the persisted term.
 #[test]
-fn a_term_that_only_the_snapshot_had_is_written_with_the_first_entries() {
+fn snapshot_term_is_persisted_with_first_entries() {
     let mut driver = recovered(2);
     let entry = LogEntry { term: 3, index: 6, kind: EntryKind::default(), data: Bytes::from_static(b"a") };
     let append = RaftMessage {
@@ -421,14 +421,14 @@ fn a_term_that_only_the_snapshot_had_is_written_with_the_first_entries() {
         entries: vec![entry.clone()],
         ..RaftMessage::default()
     };
-    driver.step(MemberId(3), append).expect("it fits the log");
+    driver.step(MemberId(3), append).expect("the append matches the log");
     let hard_state = Some(HardState { term: 3, vote: MemberId(0), commit: 5 });
     let written = driver.take_output().persist.expect("an entry is written").records;
     assert_eq!(written, [LogRecord::Append { hard_state, entries: vec![entry] }]);
 }
 
 #[test]
-fn a_seed_fixes_the_election_timeout() {
+fn seed_determines_election_timeout() {
     let campaigns_at = |seed| {
         let config = Config::new(MemberId(1), ClusterId(1));
         let meta = SnapshotMeta { voters: (1..=3).map(MemberId).collect(), ..SnapshotMeta::default() };
@@ -438,7 +438,7 @@ fn a_seed_fixes_the_election_timeout() {
             driver.tick(Time::from_ms(tick * 100));
             driver.role() != Role::Follower
         };
-        (1..).find(is_follower).expect("it campaigns some time")
+        (1..).find(is_follower).expect("the member eventually campaigns")
     };
     let ticks: Vec<u64> = (0..50).map(campaigns_at).collect();
     assert_eq!(ticks, (0..50).map(campaigns_at).collect::<Vec<u64>>());

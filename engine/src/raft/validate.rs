@@ -1,34 +1,36 @@
-//! Which messages raft-rs must never see.
+//! Validates peer messages before they reach raft-rs.
 //!
-//! raft-rs 0.7.0 ends the process (`fatal!`) on messages that a correct peer never sends, and believes a few that
-//! it should not. A member of another cluster, an operator's wrong directory, a disk that lost what it had
-//! persisted: none of these may take this member down. Whatever could reach such a place is refused here first,
-//! with the values that an operator needs. What is left to raft-rs is what its authors proved it for.
-//! docs/raft-rs-hazards.md#messages-from-peers tells what each would do.
+//! raft-rs 0.7.0 panics (`fatal!`) on some messages that a correct peer never sends, and trusts a few that it
+//! should not. A member of another cluster, a wrong data directory, or a disk that lost persisted data must
+//! not crash this member. Such messages are rejected here, with errors that include the values an operator
+//! needs, so raft-rs sees only the inputs that it was designed for.
+//! docs/raft-rs-hazards.md#messages-from-peers describes the effect of each.
 
 use super::log::LogStore;
 use super::{RaftMessage, RaftMessageKind, SnapshotMeta};
 use crate::ids::MemberId;
 use raft::Raft;
 
-/// Terms and indices from here on are refused: no cluster counts that far, and additions cannot overflow below.
+/// Terms and indexes at or above this are rejected. No cluster reaches it, and additions below it cannot
+/// overflow.
 pub(super) const TERM_OR_INDEX_LIMIT: u64 = 1 << 62;
 
-/// Why a message was not stepped. None is fatal: raft sends again whatever matters.
+/// The reason that a message was rejected. None is fatal, because Raft retransmits as needed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepRefused {
-    /// Not a message that raft sends: nothing a correct member of this release does.
+    /// A message that a correct member of this release never sends.
     #[error("malformed {kind:?} from {from}: {problem}")]
     Malformed {
-        /// Of the message.
+        /// The message type.
         kind: RaftMessageKind,
         /// The sender.
         from: MemberId,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
-    /// The leader counts entries as persisted here that are not here: this member's disk lost them, or another
-    /// member uses its name. Operators must be told; the member must not vote.
+    /// The leader believes that this member has persisted entries that it lacks. Either its disk lost them,
+    /// or another member is using its identity. This must be reported to operators, and the member must not
+    /// vote.
     #[error(
         "leader {from} reports index {commit} as committed and stored on this member, but the local Raft log \
          {}",
@@ -37,42 +39,43 @@ pub enum StepRefused {
     LogLost {
         /// The leader.
         from: MemberId,
-        /// What it says.
+        /// The commit index in the leader's heartbeat.
         commit: u64,
-        /// What is here.
+        /// The last index of the local log.
         last_index: u64,
     },
-    /// An acknowledgement of an entry that this leader does not have: it lost it, or the sender is confused.
+    /// An acknowledgement of an entry that this leader does not have. Either the leader lost it, or the
+    /// sender is faulty.
     #[error("{from} acknowledged index {index}, but this leader's Raft log ends at {last_index}")]
     AckBeyondLog {
         /// The sender.
         from: MemberId,
-        /// What it acknowledges.
+        /// The acknowledged index.
         index: u64,
-        /// What is here.
+        /// The last index of the local log.
         last_index: u64,
     },
-    /// A rejection that an acknowledgement overtook. Harmless.
+    /// A rejection that arrived after a later acknowledgement. Harmless.
     #[error("stale rejection of index {index} from {from}, which has since acknowledged {matched}")]
     LateRejection {
         /// The sender.
         from: MemberId,
-        /// What it rejected.
+        /// The rejected index.
         index: u64,
-        /// What it has acknowledged.
+        /// The highest index that the sender has acknowledged.
         matched: u64,
     },
-    /// The log here is still being persisted or a snapshot installed, and raft-rs cannot take this in between.
-    /// Harmless: as if the message were lost.
+    /// raft-rs cannot process this message while a log write or snapshot installation is pending. Harmless,
+    /// and equivalent to a lost message.
     #[error("{kind:?} from {from} while a log write or snapshot installation is pending")]
     Unsettled {
-        /// Of the message.
+        /// The message type.
         kind: RaftMessageKind,
         /// The sender.
         from: MemberId,
     },
-    /// A snapshot of somebody who does not lead the present term, as far as this member knows. Harmless where the
-    /// leader has just changed.
+    /// A snapshot from a member that is not the known leader of the current term. Harmless if the leader has
+    /// just changed.
     #[error(
         "snapshot from {from}, which claims to lead term {term}, but the leader of term {own_term} is {}",
         leader.map_or("unknown".to_owned(), |leader| leader.to_string())
@@ -80,24 +83,24 @@ pub enum StepRefused {
     NotTheLeader {
         /// The sender.
         from: MemberId,
-        /// The term it says it leads.
+        /// The term that the sender claims to lead.
         term: u64,
-        /// The leader as this member knows it.
+        /// The known leader, if any.
         leader: Option<MemberId>,
-        /// The term here.
+        /// This member's term.
         own_term: u64,
     },
-    /// A response of somebody who is not a member as this member knows them.
+    /// A response from a sender that is not in the local Raft configuration.
     #[error("{kind:?} from {from}, which is not a member")]
     NotAMember {
-        /// Of the message.
+        /// The message type.
         kind: RaftMessageKind,
         /// The sender.
         from: MemberId,
     },
 }
 
-/// How a log fails to hold an acknowledged entry.
+/// Describes how the local log lacks an acknowledged entry, for error messages.
 pub(crate) fn describe_loss(acknowledged: u64, last_index: u64) -> String {
     match last_index < acknowledged {
         true => format!("ends at {last_index}"),
@@ -105,13 +108,13 @@ pub(crate) fn describe_loss(acknowledged: u64, last_index: u64) -> String {
     }
 }
 
-/// What is wrong with a message by itself, whatever the state here.
+/// Checks that a message is well-formed, independently of the Raft state.
 pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -> Result<(), StepRefused> {
     let malformed = |problem: String| Err(StepRefused::Malformed { kind: message.kind, from, problem });
     if from == me || from == MemberId(0) {
         return malformed(format!("invalid sender {from} for recipient {me}"));
     }
-    // Term 0 is raft-rs's mark of a local message: it would skip every comparison of terms.
+    // raft-rs treats term 0 as a local message, and would skip all term checks.
     if message.term == 0 {
         return malformed("invalid term 0".to_owned());
     }
@@ -126,7 +129,7 @@ pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -
     if let Some((name, value)) = counters.iter().find(|(_, value)| *value >= TERM_OR_INDEX_LIMIT) {
         return malformed(format!("{name} {value} is out of range"));
     }
-    // Only `request_snapshot()` makes these, which is never called here.
+    // Only `request_snapshot()` sets this field, and detcd never calls it.
     if message.request_snapshot != 0 {
         return malformed(format!("unsupported snapshot request from index {}", message.request_snapshot));
     }
@@ -144,13 +147,13 @@ pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -
     check_entries(message).or_else(malformed)
 }
 
-/// Entries continue what they say they continue, in terms that do not go back.
+/// Checks that the entries consecutively follow `message.index`, with valid, non-decreasing terms.
 fn check_entries(message: &RaftMessage) -> Result<(), String> {
     if message.kind != RaftMessageKind::Append {
         return Ok(());
     }
-    // raft-rs answers term 0 for any index it does not have, so (index 900, term 0) "matches" a log of 5:
-    // docs/raft-rs-hazards.md#terms-of-missing-entries.
+    // raft-rs returns term 0 for any index that it lacks, so (index 900, term 0) "matches" a log of 5
+    // entries: docs/raft-rs-hazards.md#terms-of-missing-entries.
     if (message.index == 0) != (message.log_term == 0) {
         return Err(format!(
             "invalid previous entry: index {} with term {}",
@@ -176,7 +179,7 @@ fn check_entries(message: &RaftMessage) -> Result<(), String> {
     Ok(())
 }
 
-/// What is wrong with a snapshot's place. raft-rs ends the process on members it cannot arrange.
+/// Validates snapshot metadata. raft-rs panics on an invalid membership.
 pub(super) fn check_snapshot(me: MemberId, message_term: u64, meta: &SnapshotMeta) -> Result<(), String> {
     let SnapshotMeta { index, term, voters, learners } = meta;
     if *index == 0 || *index >= TERM_OR_INDEX_LIMIT || *term == 0 || *term > message_term {
@@ -198,14 +201,16 @@ pub(super) fn check_snapshot(me: MemberId, message_term: u64, meta: &SnapshotMet
     Ok(())
 }
 
-/// I28: a leader's heartbeat commits only what its receiver has acknowledged (docs/raft-rs-hazards.md#lost-entries).
-/// `term_at_commit` is that of the receiver's entry, which an old image may hold from a deposed leader. Term 0 means unknown.
+/// I28: whether a heartbeat proves that this member lost entries. A heartbeat commits only entries that its
+/// receiver has acknowledged (docs/raft-rs-hazards.md#lost-entries). `term_at_commit` is the term of the
+/// receiver's entry, which in an old disk image may be from a deposed leader. Term 0 means unknown.
 pub fn proves_loss(heartbeat: &RaftMessage, own_term: u64, last_index: u64, term_at_commit: u64) -> bool {
     let is_other_entry = term_at_commit > 0 && ![0, term_at_commit].contains(&heartbeat.commit_term);
     heartbeat.term >= own_term && (heartbeat.commit > last_index || is_other_entry)
 }
 
-/// What is wrong with a well-formed message at this moment. May weaken a heartbeat or a rejection.
+/// Checks a well-formed message against the current Raft state. May lower a heartbeat's commit index or
+/// adjust a rejection's hint.
 pub(super) fn check_here(
     raft: &Raft<LogStore>,
     from: MemberId,
@@ -214,7 +219,7 @@ pub(super) fn check_here(
     let last_index = raft.raft_log.last_index();
     match message.kind {
         RaftMessageKind::Heartbeat => check_heartbeat(raft, from, message),
-        // An old leader's message changes nothing but the answer; anybody's append is checked by raft-rs.
+        // raft-rs checks these itself, and only responds to those of a stale leader.
         RaftMessageKind::Append | RaftMessageKind::Snapshot => Ok(()),
         RaftMessageKind::AppendResponse => check_append_response(raft, from, message, last_index),
         RaftMessageKind::Vote
@@ -237,14 +242,16 @@ fn check_heartbeat(
     if proves_loss(message, raft.term, last_index, log.term(commit).unwrap_or(0)) {
         return Err(StepRefused::LogLost { from, commit, last_index });
     }
-    // Earlier releases send no term. Their appends commit what is not yet known to match.
+    // Earlier releases send no `commit_term`. Until the logs are known to match, only their appends advance
+    // the commit index.
     if message.commit_term == 0 && log.last_term() != message.term {
         message.commit = commit.min(log.committed);
     }
     Ok(())
 }
 
-/// A leader believes acknowledgements: only what it has can be acknowledged, and what was acknowledged stays.
+/// raft-rs trusts append responses, so check that they stay within the leader's log and do not retract an
+/// earlier acknowledgement.
 fn check_append_response(
     raft: &Raft<LogStore>,
     from: MemberId,
@@ -263,7 +270,7 @@ fn check_append_response(
     if !message.reject {
         return Ok(());
     }
-    // While it probes, raft-rs lets a late rejection take `next` to or below `match`:
+    // In the probe state, raft-rs lets a late rejection move `next` to or below `match`:
     // docs/raft-rs-hazards.md#late-rejections.
     if message.index <= matched {
         probe!("late_rejection");
@@ -279,7 +286,7 @@ fn check_append_response(
     };
     if probe < matched {
         probe!("rejection_below_acknowledged");
-        // Term 0 says: probe right there. raft-rs then sets `next` to `matched + 1`.
+        // Term 0 makes raft-rs use the hint as is, so it sets `next` to `matched + 1`.
         message.reject_hint = matched;
         message.log_term = 0;
     }
@@ -294,14 +301,14 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    /// Of member 2, in a message of term 5.
+    /// Whether member 2 rejects this snapshot in a message of term 5.
     fn is_refused(index: u64, term: u64, voters: &[u64], learners: &[u64]) -> bool {
         let meta = SnapshotMeta { index, term, voters: members(voters), learners: members(learners) };
         check_snapshot(MemberId(2), 5, &meta).is_err()
     }
 
     #[test]
-    fn a_snapshot_stands_somewhere_in_a_term_up_to_its_leaders() {
+    fn snapshot_index_and_term_are_validated() {
         let last = TERM_OR_INDEX_LIMIT - 1;
         for (index, term) in [(1, 1), (1, 4), (1, 5), (last, 5)] {
             assert!(!is_refused(index, term, &[1, 2], &[]), "index {index} of term {term}");
@@ -312,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_names_its_members_in_order_each_once_and_whom_it_is_for() {
+    fn snapshot_membership_is_validated() {
         let good: [(&[u64], &[u64]); 4] = [(&[2], &[]), (&[1, 2, 9], &[]), (&[1], &[2]), (&[1, 3], &[2, 4])];
         for (voters, learners) in good {
             assert!(!is_refused(1, 1, voters, learners), "{voters:?} {learners:?}");

@@ -1,9 +1,10 @@
-//! Bounds what a member with a slow or hung disk costs itself and the others.
+//! Limits the impact of a slow or hung disk on its own member and on the others.
 //!
-//! A follower answers heartbeats without waiting for its disk, because the response promises nothing about the log.
-//! Reads and the leader's quorum check therefore do not depend on disks. raft-rs takes such a response as a sign that
-//! appends were lost, and sends another. So a follower marks it as *busy* (in `reject`, which is otherwise unused)
-//! while acknowledgements are pending or it accepts no entries, and the leader then sends nothing.
+//! A follower responds to heartbeats without waiting for its disk, because the response promises nothing
+//! about the log. Reads and the leader's quorum check therefore do not depend on disks. raft-rs treats such a
+//! response as a sign that appends were lost, and sends another. To prevent that, a follower marks the
+//! response as *busy* (in `reject`, which is otherwise unused) while it has pending acknowledgements or is
+//! not accepting entries, and the leader then sends no append.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -11,7 +12,8 @@ use crate::raft::convert::message_into_raft;
 use crate::raft::{RaftMessage, RaftMessageKind};
 use raft::ProgressState;
 
-/// The unapplied log at which a member stops taking entries: four times the log that it keeps in memory, within these bounds.
+/// A member stops accepting entries when its unapplied log reaches four times the in-memory log limit,
+/// clamped to these bounds.
 const BACKLOG_BYTES_MIN: usize = 16 * 1024 * 1024;
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// With this many writes in flight, a follower drops the messages that would wait behind them.
@@ -19,8 +21,9 @@ const WRITES_IN_FLIGHT_MAX: usize = 1024;
 const WRITES_PILED_UP: usize = 8;
 
 impl Driver {
-    /// The writes in flight that a leader's next entry should wait for. A write that the followers have committed delays
-    /// no client of theirs, so the cluster runs at the speed of its quorum and not of the leader's disk.
+    /// Returns the number of in-flight writes that a leader's next entry should wait for. Writes that the
+    /// followers have already committed are excluded, so the cluster runs at the speed of its quorum rather
+    /// than of the leader's disk.
     pub(crate) fn uncommitted_writes(&self) -> usize {
         let committed = self.committed();
         self.in_flight.iter().rev().take_while(|write| write.last_index > committed).count()
@@ -31,7 +34,7 @@ impl Driver {
         tunable!(BacklogBytes, backlog_bytes).max(self.log_bytes_max)
     }
 
-    /// The log shrinks as further entries are applied.
+    /// Sets the in-memory log limit. The log shrinks as further entries are applied.
     pub(crate) fn resize_log(&mut self, size_bytes: usize) {
         self.log_bytes_max = size_bytes;
     }
@@ -45,7 +48,7 @@ impl Driver {
             && (self.applied < self.committed() || !self.in_flight.is_empty())
     }
 
-    /// Whether the engine has its own reason to take no entries.
+    /// Makes this member refuse entries while the engine is congested.
     pub(crate) fn set_congested(&mut self, is_congested: bool) {
         self.is_congested = is_congested;
     }
@@ -67,7 +70,7 @@ impl Driver {
         if answers_heartbeat && !is_busy {
             self.probe_full_window(from);
         }
-        // raft-rs sends nothing to a follower in the state `Snapshot`.
+        // raft-rs sends nothing to a follower in the `Snapshot` state.
         let saved = self.raw.raft.mut_prs().get_mut(from.0).filter(|_| is_busy).map(|progress| {
             (std::mem::replace(&mut progress.state, ProgressState::Snapshot), progress.paused)
         });

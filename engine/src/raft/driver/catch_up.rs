@@ -1,7 +1,8 @@
-//! Catches a follower up from the WAL, when the entries that it needs have left memory.
+//! Catches a follower up from the WAL when the entries that it needs have been evicted from memory.
 //!
-//! `LogStore` knows the terms of those entries, so raft-rs can find where a follower's log matches. It reports the entries
-//! themselves as temporarily unavailable. The server reads them (`LogRead`), and they stay in memory only until they are sent.
+//! `LogStore` keeps the terms of those entries, so raft-rs can find where a follower's log matches. It
+//! reports the entries themselves as temporarily unavailable. The server reads them (`LogRead`), and they
+//! stay in memory only until they are sent.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -16,7 +17,7 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 /// The next read waits until fewer appends are unacknowledged.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;
 
-/// A request for consecutive entries, which collects them from the WAL's records.
+/// A request to read consecutive entries from the WAL. It collects them from the records pushed into it.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct LogRead {
@@ -37,7 +38,7 @@ impl LogRead {
         self.first_index + self.entries.len() as u64
     }
 
-    /// Takes the WAL's next record.
+    /// Processes the WAL's next record.
     pub fn push(&mut self, record: LogRecord) {
         let LogRecord::Append { entries, .. } = record else { return };
         for entry in entries {
@@ -59,9 +60,10 @@ impl LogRead {
 pub(super) struct CatchUp {
     /// When each follower's last read ended; `None` while one is in progress.
     reads: BTreeMap<MemberId, Option<Time>>,
-    /// The oldest index that some member needs the entries after, as the leader last computed it.
+    /// Entries after this index are still needed by some member, as last computed by the leader.
     needed_after: u64,
-    /// The same when the role last changed. It stands for the members that a new leader has not heard from.
+    /// The value of `needed_after` at the last role change. A new leader uses it for members that have not
+    /// responded yet.
     inherited: u64,
     /// With `--snapshot-catchup-entries`, followers that lack the entry at this index get a snapshot.
     horizon: u64,
@@ -74,14 +76,15 @@ impl CatchUp {
 }
 
 impl Driver {
-    /// The server will answer the reads from `take_log_reads`. `terms` are those of the WAL as it was recovered.
+    /// Enables catch-up from the WAL; the server must then serve the reads from `take_log_reads`. `terms` are
+    /// the terms of the recovered WAL.
     pub(crate) fn read_from_wal(&mut self, terms: Option<Terms>) {
         self.raw.mut_store().extend_to_wal(terms);
         let base = self.raw.store().first_readable() - 1;
         (self.catch_up.needed_after, self.catch_up.inherited) = (base, base);
     }
 
-    /// The WAL no longer has the entries up to this index.
+    /// Reports that the entries up to `index` were removed from the WAL.
     pub(crate) fn wal_truncated(&mut self, index: u64) {
         self.raw.mut_store().wal_truncated(index);
     }
@@ -98,12 +101,14 @@ impl Driver {
         self.catch_up.horizon = index;
     }
 
-    /// Followers retain what the leader does, because any of them may lead when the absent member returns.
+    /// Followers retain the same entries as the leader, because any of them may be the leader when the absent
+    /// member returns.
     pub(crate) fn set_needed_after(&mut self, index: u64) {
         self.catch_up.needed_after = index;
     }
 
-    /// Some member needs the entries after this index. Members that need a snapshot anyway do not count.
+    /// Returns the index after which entries are still needed by some member. Members that need a snapshot
+    /// anyway are ignored.
     pub(crate) fn needed_after(&self) -> u64 {
         let base = self.raw.store().first_readable() - 1;
         if self.is_leader() {
@@ -122,7 +127,7 @@ impl Driver {
         self.catch_up.needed_after.max(base)
     }
 
-    /// Answer each with `provide_log`.
+    /// Returns the WAL reads to perform. Complete each with `provide_log`.
     pub(crate) fn take_log_reads(&mut self, now: Time) -> Vec<LogRead> {
         let log = self.raw.store();
         let Some(terms) = log.wal_terms().filter(|_| self.is_leader()) else { return Vec::new() };
@@ -159,7 +164,7 @@ impl Driver {
             probe!("log_read_failed");
             return self.wal_truncated(read.next_index());
         }
-        // They are committed, so they are valid in any later term.
+        // These entries are committed, so they are valid in any later term.
         self.raw.mut_store().lend(read.entries.into_iter().map(entry_into_raft).collect());
         while let Some(next_index) = self.next_lent_index(to) {
             probe!("log_sent_from_wal");

@@ -1,8 +1,9 @@
-//! An election without waiting for the timeout, when there is evidence that the leader's process is gone.
+//! Starts an election before the timeout when there is evidence that the leader's process has died.
 //!
-//! The follower forgets its leader, so that it grants pre-votes, and asks for them itself. Members that still hear the
-//! leader ignore the request, so one follower's wrong evidence deposes nobody. The followers learn of the death together,
-//! so they take turns in the order of their IDs to avoid a split vote.
+//! The follower clears its leader, so that it grants pre-votes, and requests pre-votes itself. Members that
+//! are still in contact with the leader ignore the request, so a false alarm on one follower does not depose
+//! the leader. All followers detect the failure at about the same time, so they take turns in ID order to
+//! avoid a split vote.
 
 use super::{Driver, Role};
 use crate::ids::MemberId;
@@ -14,21 +15,21 @@ const TURNS: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failover {
-    /// The dead leader's.
+    /// The dead leader's term.
     term: u64,
-    /// Until then, its last messages may still arrive.
+    /// The dead leader's last messages may still arrive until this time.
     in_flight_until: Time,
     next_at: Time,
     /// The time in which every voter has one turn.
     round_ms: u64,
-    /// The election timeout takes over here.
+    /// When the normal election timeout takes over.
     until: Time,
-    /// Another member is campaigning and can get this one's vote.
+    /// Whether to skip the next turn, because another member is campaigning and can get this member's vote.
     skips_turn: bool,
 }
 
 impl Driver {
-    /// A connection to this member was reset, and the next one was refused.
+    /// Reports that a connection to `member` was reset and the reconnection was refused.
     pub(crate) fn member_gone(&mut self, now: Time, member: MemberId) {
         self.witnesses.gone(member);
         // raft-rs does not learn of a witness's promotion.
@@ -54,7 +55,7 @@ impl Driver {
         self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
     }
 
-    /// When `tick` has a campaign to begin.
+    /// When `tick` should start the next failover campaign.
     pub(crate) fn next_failover_at(&self) -> Option<Time> {
         self.failover.map(|failover| failover.next_at)
     }
@@ -75,7 +76,7 @@ impl Driver {
             failover.next_at = now.plus_ms(failover.round_ms);
             if !std::mem::take(&mut failover.skips_turn) && self.can_campaign() && self.raw.raft.promotable()
             {
-                // Even with `--pre-vote=false`, because the evidence may be wrong.
+                // Use a pre-vote even with `--pre-vote=false`, because the evidence may be wrong.
                 let pre_vote = std::mem::replace(&mut self.raw.raft.pre_vote, true);
                 self.raw.campaign().expect("raft-rs accepts a campaign in every role");
                 self.raw.raft.pre_vote = pre_vote;
@@ -85,8 +86,9 @@ impl Driver {
         self.failover = Some(failover);
     }
 
-    /// Gives way to a pre-candidate that this member will vote for. Of two pre-candidates, the lower ID goes on. That also
-    /// applies to elections by timeout: on slow disks, a split vote costs many timeouts.
+    /// Yields to a pre-candidate that this member would vote for. Of two pre-candidates, the one with the
+    /// lower ID continues. This also applies to elections started by a timeout, because a split vote costs
+    /// many timeouts on slow disks.
     pub(super) fn yield_to(&mut self, from: MemberId, pre_vote: &RaftMessage) {
         let (role, term) = (self.role(), self.term());
         let gets_vote =

@@ -1,7 +1,8 @@
-//! I29: identifies this member's terms, detects a leader that lacks an entry which is committed here, and keeps this member out of Raft.
+//! I29: assigns IDs to the terms that this member leads, detects a leader that lacks a locally committed
+//! entry, and suspends this member's participation in Raft.
 //!
-//! raft-rs trusts Leader Completeness: it acknowledges an append below its commit index without comparing terms. Members that vote
-//! after losing entries break that property.
+//! raft-rs trusts Leader Completeness: it acknowledges an append below its commit index without comparing
+//! terms. Members that vote after losing entries break that property.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -15,7 +16,8 @@ use raft::GetEntriesContext;
 pub(super) type FirstEntries = (u128, fn(u128, u64) -> Bytes);
 
 impl Driver {
-    /// A position in a current leader's log that cannot be in one log with the entries that are committed here.
+    /// Returns an (index, term) from a current leader's message that conflicts with the locally committed
+    /// entries.
     pub(crate) fn conflict(&self, from: MemberId, message: &RaftMessage) -> Option<(u64, u64)> {
         let first = match (message.kind, &message.snapshot) {
             _ if message.term < self.term().max(self.commit_term_min) || self.is_suspended => return None,
@@ -33,7 +35,7 @@ impl Driver {
             .filter(|_| check_shape(self.me, from, message).is_ok())
     }
 
-    /// Whether no log can have both this entry and those that are committed here.
+    /// Whether an entry with this index and term conflicts with the locally committed entries.
     fn contradicts_commit(&self, index: u64, term: u64) -> bool {
         let term_at = |index| self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0);
         // Terms never decrease along a log, which also covers compacted entries.
@@ -43,17 +45,18 @@ impl Driver {
         })
     }
 
-    /// The next output writes the commit index, which otherwise waits for the next entry.
+    /// Makes the next output persist the commit index, which otherwise waits for the next entry.
     pub(crate) fn record_commit(&mut self) {
         self.is_commit_due = self.waiting_hard_state.is_some();
     }
 
-    /// From now on, each term that this member leads begins with an entry that identifies it.
+    /// Makes each later term that this member leads begin with an entry that identifies the term.
     pub(crate) fn identify_epochs(&mut self, first_entries: FirstEntries) {
         self.first_entries = Some(first_entries);
     }
 
-    /// raft-rs has just appended an empty entry, and queued appends with copies of it. Neither has left this member.
+    /// Fills in a new leader's first entry. raft-rs has just appended it empty and queued appends with copies
+    /// of it; nothing has been written or sent yet.
     pub(super) fn identify_new_epoch(&mut self) {
         let term = self.term();
         let Some((seed, first_entry)) =
@@ -74,7 +77,8 @@ impl Driver {
             .for_each(|entry| entry.data = data.clone());
     }
 
-    /// If it is in memory. An entry that begins the log there may not be the term's first.
+    /// Returns the first entry of `term` that is in memory. If it is the oldest entry in memory, the term may
+    /// have earlier ones.
     pub(crate) fn first_entry_of(&self, term: u64) -> Option<LogEntry> {
         let log = &self.raw.raft.raft_log;
         let (mut low, mut high) = (log.first_index().max(self.raw.store().first()), log.last_index() + 1);
@@ -88,19 +92,19 @@ impl Driver {
         log.slice(low, low + 1, None, GetEntriesContext::empty(false)).ok()?.first().map(entry_from_raft)
     }
 
-    /// A leader's read index is an entry of its own term. A member that has committed that index without any entry of this term
-    /// has another history.
+    /// A read index always refers to an entry of the leader's term. If this member has committed that index
+    /// but has no entry of the term, its history has diverged.
     pub(crate) fn may_read_at(&self, index: u64) -> bool {
         index > self.committed() || self.raw.raft.raft_log.last_term() == self.term()
     }
 
-    /// I28: from now on, this member has no leader, and neither votes, campaigns nor acknowledges.
+    /// I28: permanently stops this member from following a leader, voting, campaigning and acknowledging.
     pub(crate) fn quarantine(&mut self) {
         self.is_quarantined = true;
         self.suspend();
     }
 
-    /// Like `quarantine`, until `resume`.
+    /// Like `quarantine`, but reversible with `resume`.
     pub(crate) fn suspend(&mut self) {
         self.is_suspended = true;
         self.raw.raft.become_follower(self.term(), raft::INVALID_ID);

@@ -1,39 +1,39 @@
-//! Changes of who votes: one member at a time, each an entry of its own.
+//! Membership changes, made one member at a time with one log entry each.
 //!
-//! Of two sets of voters that differ in one member, any two majorities have a voter in common, so no joint configuration
-//! is needed (thesis §4.1), nor the leaving of one that a lost leader may never propose. For that, no more than two
-//! sets may be in use at any time:
+//! If two voter sets differ by one member, any two of their majorities overlap. No joint configuration is
+//! needed (thesis §4.1), and hence no entry to leave it, which a failed leader might never propose. This
+//! requires that at most two voter sets are in use at any time:
 //!
-//! - A leader proposes a change only once it has applied the one before, and an entry of its own term (the fault that
-//!   Ongaro found in 2015: docs/raft-rs-hazards.md#membership-changes).
-//! - raft-rs uses the set that is applied, not the one that is written. So whoever writes a change to its disk writes
-//!   with it that the one before is committed (I21): recovered from there, no member counts votes by a set that is two
-//!   changes old.
+//! - A leader proposes a change only after it has applied the previous change and an entry of its own term
+//!   (the bug that Ongaro found in 2015: docs/raft-rs-hazards.md#membership-changes).
+//! - raft-rs uses the applied voter set, not the latest one in the log. A member that writes a change
+//!   therefore also persists a commit index that covers the previous change (I21), so that after a restart it
+//!   never counts votes with a set that is two changes old.
 
 use super::Driver;
 use crate::ids::MemberId;
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
 
-/// What a member is to raft.
+/// A member's status in the Raft configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It votes.
+    /// Receives the log and votes.
     Voter,
-    /// It receives the log.
+    /// Receives the log but does not vote.
     Learner,
-    /// It is no member.
+    /// Not a member.
     Gone,
 }
 
 impl Driver {
-    /// Whether a change could be proposed at once.
+    /// Whether a membership change can be proposed right now.
     pub fn can_change_members(&self) -> bool {
         self.can_read() && !self.raw.raft.has_pending_conf() && self.lead_transferee().is_none()
     }
 
-    /// Proposes a change; `propose` for an entry of this kind. raft-rs is not asked to read it, as it would have to by
-    /// its own way: bytes that went through other members are never parsed by protobuf 2.
+    /// Like `propose`, for a membership change. It appends the entry directly, because raft-rs's proposal
+    /// path would parse the data, and bytes from other members must never be parsed by protobuf 2.
     pub fn propose_change(&mut self, data: Bytes) -> bool {
         if !self.can_change_members() {
             return false;
@@ -48,7 +48,7 @@ impl Driver {
         true
     }
 
-    /// A change was applied. To be called before the index of its entry is said to be (`applied`).
+    /// Applies a membership change to Raft. Call it before passing the entry's index to `applied`.
     pub fn member_is(&mut self, member: MemberId, standing: Standing) {
         let mut change = ConfChangeSingle::default();
         change.set_change_type(match standing {
@@ -59,9 +59,10 @@ impl Driver {
         change.node_id = member.0;
         let mut changes = ConfChangeV2::default();
         changes.set_changes(vec![change].into());
-        // raft-rs lets a leader that was removed lead on, and panics when its next write is persisted:
-        // docs/raft-rs-hazards.md#removed-leaders. It tells the others how far the log is committed, and steps down. Entries on
-        // their way may be lost: a heartbeat tells it to those that lack them, too.
+        // raft-rs lets a removed leader keep leading, and panics when its next write is persisted:
+        // docs/raft-rs-hazards.md#removed-leaders. So the leader broadcasts its commit index and steps down.
+        // Appends in flight may be lost, so it also sends a heartbeat, which carries the commit index to
+        // followers that lack them.
         let is_end_of_leader = member == self.me && standing == Standing::Gone && self.is_leader();
         if is_end_of_leader {
             self.raw.raft.bcast_append();
@@ -77,7 +78,8 @@ impl Driver {
         }
     }
 
-    /// How much of this leader's log a member has, in entries of each; `None` where it is no member to raft.
+    /// Returns the matched indexes of `member` and of this leader. `None` if either is not in the Raft
+    /// configuration.
     pub fn has_of_log(&self, member: MemberId) -> Option<(u64, u64)> {
         let matched = |member: MemberId| Some(self.raw.raft.prs().get(member.0)?.matched);
         Some((matched(member)?, matched(self.me)?))

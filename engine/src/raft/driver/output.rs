@@ -1,7 +1,7 @@
-//! What a driver hands out: raft's `Ready` loop run dry, its pieces sorted by where they go.
+//! The driver's output: drains raft-rs's `Ready` loop and sorts the results by destination.
 //!
-//! A `Ready` is of one step; an output gathers as many as there are, so that all their records are one write.
-//! What may leave before that write is durable, and what may not, is decided here.
+//! One output combines all pending `Ready`s, so that their records share one write. This module decides which
+//! messages may be sent before that write is durable.
 
 use super::super::convert::{entry_from_raft, hard_state_from_raft, message_from_raft, snapshot_from_raft};
 use super::super::{EntryKind, HardState, LogEntry, LogRecord, RaftMessage, RaftMessageKind, SnapshotMeta};
@@ -10,55 +10,56 @@ use crate::ids::{MemberId, PersistId};
 use raft::Ready;
 use raft::eraftpb::Message;
 
-/// What [`Driver::take_output`] returns.
+/// The result of [`Driver::take_output`].
 #[derive(Debug, Default, PartialEq)]
 pub struct Output {
-    /// To other members, at once.
+    /// Messages to send immediately.
     pub send: Vec<(MemberId, RaftMessage)>,
-    /// To the disk; at most one per call, in order of id over all calls.
+    /// The WAL write, if any. IDs increase from call to call.
     pub persist: Option<PersistRequest>,
-    /// Raft took the snapshot given to `install`: its state replaces the applied one, before `committed`.
+    /// Set if Raft accepted the snapshot passed to `install`. Replace the state with it before applying
+    /// `committed`.
     pub installed: Option<SnapshotMeta>,
-    /// To apply, in order: contiguous over all calls, committed, persisted here.
+    /// Entries to apply, in order. They are committed, persisted locally, and contiguous across calls.
     pub committed: Vec<LogEntry>,
     /// Reads confirmed by a quorum: apply up to the index, then read.
     pub reads: Vec<(ReadTicket, u64)>,
-    /// Reads that will never be confirmed: the role or the term changed. Ask again.
+    /// Reads that will never be confirmed because the role or term changed. The caller should retry them.
     pub reads_dropped: Vec<ReadTicket>,
-    /// Snapshot announcements. They must not travel as messages: the state that was applied at the last
-    /// `set_snapshot` goes first, then this. That state is the one before `committed` of this output.
+    /// Snapshot messages, which must not be sent as ordinary messages. First send the state as of the last
+    /// `set_snapshot`, which excludes this output's `committed`, and then the message.
     pub snapshots_to_send: Vec<(MemberId, RaftMessage)>,
 }
 
-/// Records to make durable, and what may be said once they are.
+/// Records to persist, and the messages to send once they are durable.
 #[derive(Debug, Default, PartialEq)]
 pub struct PersistRequest {
-    /// Counts up by one.
+    /// Increases by one with each request.
     pub id: PersistId,
-    /// In order. Empty where messages only wait for what was handed out before.
+    /// In write order. Empty if the messages only wait for earlier requests.
     pub records: Vec<LogRecord>,
-    /// Votes and acknowledgements that speak of these records or of earlier ones.
+    /// Votes and acknowledgements that depend on these records or on earlier ones.
     pub then_send: Vec<(MemberId, RaftMessage)>,
 }
 
-/// A write handed out and not yet persisted.
+/// A write that was submitted but is not yet durable.
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) id: PersistId,
-    /// Raft's number of the last `Ready` it covers.
+    /// The number of the last `Ready` that it covers.
     pub(super) ready: u64,
-    /// Of the hard state in force when it was handed out.
+    /// The term when it was submitted.
     pub(super) term: u64,
-    /// Of the same.
+    /// The commit index of the last hard state submitted up to this write.
     pub(super) commit: u64,
-    /// It changes the log, not only the hard state.
+    /// Whether it changes the log, and not only the hard state.
     pub(super) has_log: bool,
-    /// Of the log when it was handed out.
+    /// The log's last index when it was submitted.
     pub(super) last_index: u64,
 }
 
 impl Driver {
-    /// What is to be done. Runs until raft has nothing more to say.
+    /// Drains all pending work from raft-rs and returns it.
     pub fn take_output(&mut self) -> Output {
         self.note_role();
         let mut output =
@@ -86,7 +87,7 @@ impl Driver {
             self.in_flight.push_back(InFlight { id, ready: last_ready, term, commit, has_log, last_index });
             output.persist = Some(write);
         } else if self.in_flight.is_empty() && last_ready > 0 {
-            // Nothing to wait for: let raft forget the number.
+            // No write is pending, so mark the `Ready` as persisted immediately.
             self.raw.on_persist_ready(last_ready);
         }
         self.feed_witnesses(&mut output);
@@ -97,10 +98,10 @@ impl Driver {
 
     fn take_ready(&mut self, mut ready: Ready, output: &mut Output, write: &mut PersistRequest) {
         for state in ready.take_read_states() {
-            // 4 bytes of boot, 8 of counter: only contexts made by `read_index` come back.
+            // The context is from `read_index`: a 4-byte boot number and an 8-byte counter.
             let counter = state.request_ctx[4..].try_into().expect("12 bytes, as read_index made it");
             let ticket = ReadTicket(u64::from_be_bytes(counter));
-            // I15: an answer is to a question that was asked.
+            // I15: only tickets that were issued can be confirmed.
             assert!(
                 ticket <= self.last_read,
                 "{ticket:?} was never asked, the last was {:?}",
@@ -151,8 +152,9 @@ impl Driver {
         }
     }
 
-    /// What of a `Ready` must be persisted. A snapshot's place, its members and the hard state are one record, so
-    /// that no crash can leave one without the other: docs/raft-rs-hazards.md#snapshot-and-hard-state.
+    /// Collects the parts of a `Ready` that must be persisted. A snapshot's position, its membership and the
+    /// hard state share one record, so that a crash cannot separate them:
+    /// docs/raft-rs-hazards.md#snapshot-and-hard-state.
     fn take_records(&mut self, ready: &Ready, output: &mut Output, write: &mut PersistRequest) {
         let changed = ready.hs().map(hard_state_from_raft);
         if let Some(hard_state) = changed {
@@ -163,7 +165,8 @@ impl Driver {
         }
         if !ready.snapshot().is_empty() {
             let meta = snapshot_from_raft(ready.snapshot());
-            // Entries after the snapshot may be committed already; the record they are in says so.
+            // Entries after the snapshot may already be committed. That commit index is written with their
+            // record.
             let hard_state = hard_state_from_raft(&self.raw.raft.hard_state());
             let hard_state = HardState { commit: meta.index, ..hard_state };
             self.check_hard_state(hard_state);
@@ -188,20 +191,21 @@ impl Driver {
         }
     }
 
-    /// Whether a leader's messages must wait for its disk. A lone voter leads before its term is persisted; if it sent entries
-    /// and crashed, it would lead the same term again with different ones.
+    /// Whether a leader's messages must wait for its disk. A single voter becomes leader before its term is
+    /// persisted. If it sent entries and crashed, it would lead the same term again with different entries.
     pub(super) fn must_leader_wait(&self) -> bool {
         self.persisted_term < self.term() || self.has_unpersisted_change()
     }
 
-    /// A change of members is committed, and this member would not know it after a crash.
+    /// Whether a membership change is committed but the persisted commit index does not cover it yet.
     fn has_unpersisted_change(&self) -> bool {
         (self.persisted_commit + 1..=self.committed()).contains(&self.last_change)
     }
 
-    /// A change of members counts once it is persisted here that it is committed. Of two members that become one, the one
-    /// that stays would wait for the vote of the other for ever, if it forgot that and the other has heard of its removal:
-    /// so a leader says nothing more either until then.
+    /// Holds back a membership change until a commit index that covers it is persisted. Otherwise, when two
+    /// members shrink to one, the remaining member could forget the commit in a crash and wait forever for a
+    /// vote from the other, which has already learned of its removal. For the same reason, a leader holds
+    /// back its messages until then.
     fn hold_changes(&mut self, output: &mut Output, write: &mut PersistRequest) {
         let mut committed = std::mem::take(&mut self.held);
         committed.append(&mut output.committed);
@@ -223,7 +227,7 @@ impl Driver {
         write.records.push(LogRecord::Append { hard_state: Some(hard_state), entries: Vec::new() });
     }
 
-    /// I4: a vote, or an acknowledgement, that leaves at once speaks of nothing that is not persisted here.
+    /// I4: a vote or acknowledgement that is sent immediately refers only to persisted state.
     fn check_persisted(&self, message: &RaftMessage) {
         let RaftMessage { kind, term, index, reject, .. } = message;
         match kind {
@@ -242,7 +246,7 @@ impl Driver {
         }
     }
 
-    /// I11: neither the term nor, within a term, a vote that was given goes back.
+    /// I11: the term never decreases, and a vote never changes within a term.
     fn check_hard_state(&mut self, next: HardState) {
         let last = self.last_hard_state;
         let is_later = next.term > last.term;
@@ -251,11 +255,11 @@ impl Driver {
         self.last_hard_state = next;
     }
 
-    /// I21: no change of members is written before the one before it is written to be committed.
+    /// I21: a membership change is written only with or after a commit index that covers the previous change.
     fn check_changes(&mut self, entries: &[LogEntry]) {
         let Some(first) = entries.first() else { return };
         if self.last_change >= first.index {
-            // It is replaced, and those before it were committed.
+            // The last change is being overwritten, and all earlier ones were committed.
             self.last_change = 0;
         }
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Membership) {
@@ -268,7 +272,7 @@ impl Driver {
         }
     }
 
-    /// I3: what is delivered is contiguous, committed, and persisted here.
+    /// I3: delivered entries are contiguous, committed, and persisted locally.
     fn check_committed(&mut self, output: &Output) {
         for entry in &output.committed {
             assert_eq!(entry.index, self.delivered + 1, "delivered entry {} out of order", entry.index);
@@ -276,8 +280,8 @@ impl Driver {
         }
         let (delivered, committed) = (self.delivered, self.committed());
         assert!(delivered <= committed, "delivered {delivered} beyond committed {committed}");
-        // An installed snapshot's file is durable, and has its name before its record is written; nothing after it is
-        // delivered meanwhile.
+        // An installed snapshot's file is durable and renamed before its record is written. No later entry is
+        // delivered in the meantime.
         let persisted = self.persisted_index().max(self.raw.store().first() - 1);
         assert!(delivered <= persisted, "delivered {delivered} beyond persisted {persisted}");
     }

@@ -1,38 +1,38 @@
 //! Truncates the log, except for the entries that follow a snapshot in transit.
 //!
-//! A large snapshot takes minutes to send, and writes continue. If the entries after it were gone when it arrives, the
-//! follower would need one snapshot after another. So they are *pinned*: in the WAL if the server reads it back, and
-//! otherwise in memory, up to [`CATCH_UP_FACTOR`] times the log's bound.
+//! A large snapshot takes minutes to send, and writes continue. If the entries after it were gone when it
+//! arrives, the follower would need one snapshot after another. So they are *pinned*: in the WAL if the
+//! server reads it back, and otherwise in memory, up to [`CATCH_UP_FACTOR`] times the log's bound.
 
 use super::Driver;
 use crate::ids::MemberId;
 use raft::ProgressState;
 use std::collections::BTreeMap;
 
-/// How far the log may outgrow its bound for a snapshot under way: with 16 MiB, a snapshot of a minute and puts of
-/// 4 MiB/s.
+/// How far the log may exceed its limit while a snapshot is in transit. With a 16 MiB limit, this covers a
+/// one-minute transfer at 4 MiB/s of puts.
 const CATCH_UP_FACTOR: usize = 16;
-/// Entries that every member has stay in memory only while the log is this small. The WAL still has them.
+/// Fully replicated entries stay in memory only while the log is below this size. They remain in the WAL.
 const REPLICATED_BYTES_MAX: usize = 256 * 1024;
 
-/// Who is being brought back, and by a snapshot at which index.
+/// The members that are catching up from a snapshot, each with the snapshot's index.
 #[derive(Debug, Default)]
 pub(super) struct Pinned(BTreeMap<MemberId, u64>);
 
 impl Pinned {
-    /// This member is sent a snapshot at this index.
+    /// Retains the entries after `index` for a member that is being sent a snapshot at that index.
     pub(super) fn pin_after(&mut self, index: u64, member: MemberId) {
         self.0.insert(member, index);
     }
 
-    /// Nothing is kept for this member any more.
+    /// Stops retaining entries for this member.
     pub(super) fn give_up(&mut self, member: MemberId) {
         self.0.remove(&member);
     }
 }
 
 impl Driver {
-    /// Only what is applied and persisted may leave the log in memory.
+    /// Evicts old entries from memory. Only applied and persisted entries are evicted.
     pub(super) fn truncate(&mut self) {
         let applied = self.raw.raft.raft_log.applied;
         if !self.is_leader() {
@@ -83,20 +83,20 @@ impl Driver {
         self.raw.raft.prs().get(member.0).is_none_or(|progress| progress.state == ProgressState::Replicate)
     }
 
-    /// Somebody may have come nearer.
+    /// Retries truncation, because a pinned follower may have made progress.
     pub(super) fn truncate_what_was_pinned(&mut self) {
         if !self.pinned.0.is_empty() {
             self.truncate();
         }
     }
 
-    /// Up to where this member is known to have the log, or will once its snapshot has arrived.
+    /// The last index that `member` is known to have, or will have once its snapshot arrives.
     pub(super) fn has(&self, member: MemberId) -> u64 {
         let matched = self.raw.raft.prs().get(member.0).map_or(0, |progress| progress.matched);
         matched.max(self.pinned.0.get(&member).copied().unwrap_or(0))
     }
 
-    /// Those that append again, once the log is within its bound.
+    /// Unpins the members that have resumed replication, once the log is within its limit.
     fn drop_who_is_back(&mut self) {
         if self.raw.store().bytes() > self.log_bytes_max {
             probe!("log_kept_for_snapshot", !self.pinned.0.is_empty());

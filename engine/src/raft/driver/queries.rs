@@ -1,4 +1,4 @@
-//! What can be asked of a driver: where this member stands, and who could lead in its place.
+//! Read-only accessors for the driver's Raft state and for choosing a leadership transfer target.
 
 use super::super::LogEntry;
 use super::super::convert::entry_from_raft;
@@ -11,18 +11,19 @@ use std::cmp::Reverse;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: MemberId,
-    /// It has responded since Raft's last quorum check.
+    /// Whether it has responded since Raft's last quorum check.
     pub(crate) is_active: bool,
     /// The last entry that it has acknowledged.
     pub(crate) matched: u64,
-    /// It has persisted more than the leader.
+    /// Whether it has persisted more entries than the leader.
     pub(crate) is_ahead: bool,
     /// See `Driver::is_far_behind`.
     pub(crate) is_far_behind: bool,
 }
 
 impl Follower {
-    /// The best of those that can lead. Activity counts most, then the given rank, then the log, then a low ID.
+    /// Returns the best eligible successor, comparing activity first, then the given rank, then the matched
+    /// index. The lowest ID breaks ties.
     pub(crate) fn best<'a>(ranked: impl Iterator<Item = (&'a Follower, impl Ord)>) -> Option<MemberId> {
         let able = ranked.filter(|(follower, _)| follower.matched > 0 && !follower.id.is_witness());
         let best = able.map(|(it, rank)| (it.is_active, rank, it.matched, Reverse(it.id))).max();
@@ -37,7 +38,7 @@ impl Driver {
         self.raw.store().bytes()
     }
 
-    /// Where this member stands.
+    /// This member's current role.
     pub fn role(&self) -> Role {
         match self.raw.raft.state {
             StateRole::Follower => Role::Follower,
@@ -47,17 +48,18 @@ impl Driver {
         }
     }
 
-    /// This member leads, as far as it knows.
+    /// Whether this member considers itself the leader.
     pub fn is_leader(&self) -> bool {
         self.role() == Role::Leader
     }
 
-    /// The leader as this member knows it.
+    /// The current leader, if known.
     pub fn leader(&self) -> Option<MemberId> {
         Some(MemberId(self.raw.raft.leader_id)).filter(|leader| *leader != MemberId(0))
     }
 
-    /// The leader, if it has sent a leader's message within an election timeout. `leader` remembers it for longer.
+    /// The leader, if a message from it arrived within the last election timeout. `leader` keeps reporting it
+    /// for longer.
     pub fn leader_heard(&self) -> Option<MemberId> {
         let is_heard = self.is_leader() || self.raw.raft.election_elapsed < self.election_ticks;
         self.leader().filter(|_| is_heard)
@@ -68,18 +70,18 @@ impl Driver {
         self.raw.raft.term
     }
 
-    /// Committed, as this member knows it.
+    /// The local commit index.
     pub fn committed(&self) -> u64 {
         self.raw.raft.raft_log.committed
     }
 
-    /// The last entry of the log, persisted or not.
+    /// The index of the last entry in the log, persisted or not.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// The entries of the log from an index on, persisted or not, committed or not. One that is not committed may yet
-    /// be replaced.
+    /// The in-memory entries from `index` on, including unpersisted and uncommitted ones. Uncommitted entries
+    /// may still be overwritten.
     pub fn entries_from(&self, index: u64) -> Vec<LogEntry> {
         let log = &self.raw.raft.raft_log;
         let first = index.max(log.first_index()).max(self.raw.store().first());
@@ -88,13 +90,13 @@ impl Driver {
         entries.iter().map(entry_from_raft).collect()
     }
 
-    /// The last entry that is persisted here.
+    /// The index of the last locally persisted entry.
     pub fn persisted_index(&self) -> u64 {
         self.raw.raft.raft_log.persisted
     }
 
-    /// This member leads and has committed an entry of its own term: before that it does not know what is committed
-    /// (raft §8), and raft-rs would drop the read: docs/raft-rs-hazards.md#dropped-reads.
+    /// Whether this member is the leader and has committed an entry of its own term. Until then its commit
+    /// index may be stale (Raft §8), and raft-rs would drop the read: docs/raft-rs-hazards.md#dropped-reads.
     pub fn can_read(&self) -> bool {
         self.is_leader() && self.raw.raft.commit_to_current_term()
     }
@@ -104,7 +106,8 @@ impl Driver {
         (self.raw.raft.prs().is_singleton() && self.can_read()).then(|| self.committed())
     }
 
-    /// The index for a read that began while `follower` was in `term`, if that member and this leader are a quorum.
+    /// The index for a read that began while `follower` was in `term`, if that member and this leader are a
+    /// quorum.
     pub(crate) fn read_index_confirmed_by(&self, follower: MemberId, term: u64) -> Option<u64> {
         let raft = &self.raw.raft;
         let is_quorum = raft.prs().has_quorum(&[raft.id, follower.0].into_iter().collect());
@@ -114,18 +117,19 @@ impl Driver {
         (is_quorum && is_current && !raft.has_pending_conf()).then(|| self.committed())
     }
 
-    /// To whom leadership is being handed. Nothing can be proposed meanwhile, for one election timeout at most.
+    /// The target of the leadership transfer in progress. Proposals are rejected during a transfer, which
+    /// lasts at most one election timeout.
     pub fn lead_transferee(&self) -> Option<MemberId> {
         self.raw.raft.lead_transferee.map(MemberId)
     }
 
-    /// The voter that could take over soonest: heard of lately if any was, then furthest in the log, then the least
-    /// id. `None` where this member does not lead or nobody has acknowledged anything.
+    /// The voter that could take over soonest, preferring recent activity, then the highest matched index,
+    /// then the lowest ID. `None` if this member is not the leader or no voter has acknowledged an entry.
     pub fn best_transferee(&self) -> Option<MemberId> {
         Follower::best(self.voting_followers().iter().map(|follower| (follower, ())))
     }
 
-    /// In no particular order. Empty unless this member leads.
+    /// The other voters, in no particular order. Empty unless this member is the leader.
     pub(crate) fn voting_followers(&self) -> Vec<Follower> {
         let follower = |id: MemberId| {
             let (matched, own) = self.has_of_log(id)?;
@@ -141,12 +145,14 @@ impl Driver {
         self.voters().filter(|id| *id != self.me && self.is_leader()).filter_map(follower).collect()
     }
 
-    /// Whether a follower lacks entries that have left memory. A transfer would hold up writes until it has them.
+    /// Whether a follower lacks entries that were evicted from memory. A transfer would block writes until it
+    /// has caught up.
     pub(crate) fn is_far_behind(&self, member: MemberId) -> bool {
         self.has_of_log(member).is_none_or(|(theirs, _)| theirs + 1 < self.raw.store().first())
     }
 
-    /// How many entries of the log each other member has not acknowledged, by their ids. Empty where this member does not lead.
+    /// The number of unacknowledged entries for each other member, sorted by ID. Empty unless this member is
+    /// the leader.
     pub fn unacknowledged(&self) -> Vec<(MemberId, u64)> {
         if !self.is_leader() {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Raft as a data directory left it.
+//! Builds a driver from the log recovered from a data directory.
 
 use super::catch_up::CatchUp;
 use super::pinned::Pinned;
@@ -16,16 +16,17 @@ use raft::eraftpb::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 impl Driver {
-    /// Raft as the data directory left it, and the state as the snapshot has it.
+    /// Creates a driver from a recovered log and the snapshot that precedes it.
     ///
-    /// Panics on a log that `wal::LogReplay::finish` would have refused.
+    /// Panics on a log that `wal::LogReplay::finish` would have rejected.
     pub fn recover(config: &Config, meta: &SnapshotMeta, log: RecoveredLog, seed: u64, now: Time) -> Driver {
         let RecoveredLog { hard_state: found, entries } = log;
         let last_index = meta.index + entries.len() as u64;
         assert!(found.commit <= last_index, "commit {} in a log that ends at {last_index}", found.commit);
-        // A commit behind the snapshot panics in `RawNode::new`. What the snapshot has was committed, so it is raised:
-        // docs/raft-rs-hazards.md#commit-behind-applied. So is a term behind the snapshot's: no vote was given in it, or
-        // it would be here. Term 0 cannot answer a pre-vote: docs/raft-rs-hazards.md#term-zero.
+        // `RawNode::new` panics if the commit index is behind the snapshot. A snapshot holds only committed
+        // entries, so raise the index: docs/raft-rs-hazards.md#commit-behind-applied. Likewise raise a term
+        // that is behind the snapshot's; any vote in that term would have been persisted. The term must be at
+        // least 1 to respond to a pre-vote: docs/raft-rs-hazards.md#term-zero.
         let mut hard_state = HardState { commit: found.commit.max(meta.index), ..found };
         if hard_state.term < meta.term.max(1) {
             hard_state = HardState { term: meta.term.max(1), vote: MemberId(0), ..hard_state };
@@ -82,7 +83,7 @@ impl Driver {
         };
         driver.reads_under = (driver.term(), driver.role());
         if meta.voters == [config.member] && !config.member.is_witness() {
-            // Nobody to wait for.
+            // The only voter need not wait for an election timeout.
             driver.raw.campaign().expect("a voter with a settled log can campaign");
         }
         driver
@@ -95,10 +96,10 @@ fn raft_config(config: &Config, applied: u64) -> raft::Config {
         // Otherwise raft-rs delivers entries from the first one that is readable.
         applied,
         election_tick: config.election_ticks(),
-        // For a reluctant member.
+        // Allows for the longer timeout of a reluctant member.
         max_election_tick: 3 * config.election_ticks(),
         heartbeat_tick: 1,
-        // The default is one entry a message: docs/raft-rs-hazards.md#defaults.
+        // The default is one entry per message: docs/raft-rs-hazards.md#defaults.
         max_size_per_msg: config.entry_bytes_max as u64,
         check_quorum: true,
         pre_vote: config.pre_vote,

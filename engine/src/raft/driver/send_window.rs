@@ -1,7 +1,8 @@
 //! Limits the bytes that a leader has sent to a follower without an acknowledgement.
 //!
-//! raft-rs limits only the number of appends. Those for a stalled follower wait in the transport, where they keep entries in
-//! memory that the log has released. A follower whose window is full is paused, and later catches up from the log or the WAL.
+//! raft-rs limits only the number of appends. Those for a stalled follower wait in the transport, where they
+//! keep entries in memory that the log has released. A follower whose window is full is paused, and later
+//! catches up from the log or the WAL.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -27,7 +28,8 @@ pub(super) struct SendWindow {
 }
 
 impl SendWindow {
-    /// Keeps the appends ascending, which `release` needs. raft-rs can go back and send again between two of its calls.
+    /// Keeps the appends in ascending order, as `release` requires. raft-rs can rewind and resend between two
+    /// calls of `release`.
     fn push(&mut self, new: Sent) {
         while let Some(sent) = self.sent.pop_back_if(|sent| sent.index >= new.index) {
             self.size_bytes -= sent.size_bytes;
@@ -36,7 +38,7 @@ impl SendWindow {
         self.sent.push_back(new);
     }
 
-    /// Forgets the appends that were acknowledged, or that raft-rs will send again.
+    /// Removes the appends that were acknowledged, or that raft-rs will resend.
     fn release(&mut self, progress: &Progress) {
         let is_streaming = progress.state == ProgressState::Replicate;
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.index <= progress.matched || !is_streaming)
@@ -79,7 +81,8 @@ impl Driver {
         });
     }
 
-    /// Sends an empty append to a paused follower. Its response reveals whether entries or acknowledgements were lost.
+    /// Sends an empty append to a paused follower. Its response reveals whether entries or acknowledgements
+    /// were lost.
     pub(super) fn probe_full_window(&mut self, to: MemberId) {
         let window = self.send_windows.get(&to).filter(|window| window.is_full && self.is_leader());
         let Some(&Sent { index, term: log_term, .. }) = window.and_then(|window| window.sent.back()) else {
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appends_that_were_sent_again_do_not_keep_the_window_full() {
+    fn resent_appends_do_not_keep_window_full() {
         let mut window = SendWindow::default();
         [4, 5, 2, 3].into_iter().for_each(|index| window.push(Sent { index, term: 1, size_bytes: 100 }));
         let mut progress = Progress::new(4, 8);

@@ -1,23 +1,24 @@
-//! Turns time into Raft's ticks, and runs the election timer.
+//! Converts elapsed time into Raft ticks, and runs the election timer.
 
 use super::Driver;
 use crate::time::Time;
 
-/// In election timeouts: the longest wait for slow votes, which bounds the delay after a disk has hung. It doubles
-/// with each further term that finds no leader, up to `VOTE_DOUBLINGS_MAX` times.
+/// The longest wait for slow votes, in election timeouts. It bounds the delay after a disk has hung, and
+/// doubles with each further term that elects no leader, up to `VOTE_DOUBLINGS_MAX` times.
 const VOTE_TIMEOUTS_MAX: usize = 10;
 const VOTE_DOUBLINGS_MAX: u64 = 6;
 /// How many ticks a follower may defer after a message from its leader.
 const DEFERRED_TICKS_MAX: usize = 2;
 
 impl Driver {
-    /// When `tick` wants to be called next.
+    /// When `tick` should be called next.
     pub fn next_tick_at(&self) -> Time {
         self.next_tick_at
     }
 
-    /// Returns when `tick` must be called at the latest. A follower that has just heard its leader cannot time out in the next
-    /// few ticks, so it needs no timer for them: it runs them when the next heartbeat wakes it.
+    /// Returns the deadline for the next call of `tick`. A follower that has just received a message from its
+    /// leader cannot time out in the next few ticks, so it sets no timer for them and runs them when the next
+    /// heartbeat arrives.
     pub(crate) fn defer_ticks(&mut self) -> Time {
         if self.is_leader() || self.leader().is_none() || self.raw.raft.election_elapsed > 0 {
             return self.next_tick_at;
@@ -28,7 +29,8 @@ impl Driver {
         self.deferred_until
     }
 
-    /// Whether a deferred tick is due. It must run before the next message, or it would count as silence after that message.
+    /// Whether a deferred tick is due. It must run before the next message, or it would count as silence
+    /// after that message.
     pub(crate) fn has_deferred_tick(&self, now: Time) -> bool {
         self.next_tick_at <= now.min(self.deferred_until)
     }
@@ -38,8 +40,8 @@ impl Driver {
         now.ms_since(self.next_tick_at.max(self.deferred_until))
     }
 
-    /// Runs at most one tick. A member that was paused skips the ticks that it missed, so that it does not mistake the
-    /// pause for its leader's silence (docs/raft-rs-hazards.md#ticks-after-a-pause).
+    /// Runs at most one tick. A member that was paused skips the ticks that it missed, so that it does not
+    /// mistake the pause for its leader's silence (docs/raft-rs-hazards.md#ticks-after-a-pause).
     pub fn tick(&mut self, now: Time) {
         self.run_failover(now);
         if now < self.next_tick_at {
@@ -58,22 +60,24 @@ impl Driver {
         if self.waits_for_slow_votes() || !self.can_campaign() {
             return;
         }
-        // raft-rs draws from the operating system whenever it resets the elapsed time. Its number is replaced by
-        // one of ours before it is looked at: docs/raft-rs-hazards.md#election-timeouts.
+        // raft-rs picks a timeout with the OS's randomness whenever it resets the elapsed time. Replace that
+        // with a seeded value before it is used: docs/raft-rs-hazards.md#election-timeouts.
         if self.raw.raft.election_elapsed == 0 {
             let spread = self.random.below(self.election_ticks as u64);
             let least = self.election_ticks * (1 + usize::from(self.is_reluctant));
             let timeout = least + usize::try_from(spread).expect("below a usize");
             self.raw.raft.set_randomized_election_timeout(timeout);
         }
-        // Vote requests leave only after the sync, so candidates whose timers differ by less than a sync split the vote.
-        // Pre-votes need no sync, so they are used on slow disks even with `--pre-vote=false`.
+        // Vote requests are sent only after the sync, so candidates whose timers differ by less than a sync
+        // split the vote. Pre-votes need no sync, so they are used on slow disks even with
+        // `--pre-vote=false`.
         let pre_vote = self.raw.raft.pre_vote;
         probe!("pre_vote_on_slow_disks", self.has_slow_votes && !pre_vote);
         self.raw.raft.pre_vote |= self.has_slow_votes;
         self.raw.tick();
         self.raw.raft.pre_vote = pre_vote;
-        // raft-rs forgets a silent leader only by campaigning, so a learner or a joining member would report it for ever.
+        // raft-rs clears a silent leader only by campaigning, so a learner or a joining member would report
+        // it forever.
         let is_overdue = self.raw.raft.election_elapsed / 2 >= self.election_ticks;
         if is_overdue && !self.raw.raft.promotable() && self.leader().is_some() {
             self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
@@ -81,8 +85,9 @@ impl Driver {
         self.note_role();
     }
 
-    /// Stops the election timer while a new term is being synced, and for twice as long afterwards, because the other
-    /// members' syncs may be as slow. Otherwise no election could finish on disks that are slower than the timeout.
+    /// Stops the election timer while a new term is being synced, and for twice as long afterwards, because
+    /// the other members' syncs may be as slow. Otherwise no election could finish on disks that are slower
+    /// than the timeout.
     fn waits_for_slow_votes(&mut self) -> bool {
         if self.leader().is_some() {
             (self.vote_ticks, self.has_slow_votes) = (0, false);

@@ -1,15 +1,17 @@
 //! Replication to a witness, which votes but stores only the terms and indexes of entries.
 //!
-//! To Raft a witness is an ordinary voter that never campaigns, so safety needs no new argument. Availability does: a witness
-//! votes only for a log that is as new as its own. The leader therefore builds the witness's appends itself, and limits them (I25):
+//! To Raft, a witness is an ordinary voter that never campaigns, so safety is unaffected. Availability needs
+//! care, because a witness votes only for a log that is at least as new as its own. The leader therefore
+//! builds the witness's appends itself, and limits them (I25):
 //!
-//! - While the data members are a quorum, the witness gets only committed entries. It adds no latency, and can elect the
-//!   survivors of any one loss.
-//! - Otherwise the cluster is *degraded*. The witness gets the entries that are durable on some data member, and completes
-//!   their quorum. An entry that only the witness had would prevent every election.
+//! - While the data members are a quorum, the witness gets only committed entries. It adds no latency, and
+//!   can elect the survivors of any one loss.
+//! - Otherwise the cluster is *degraded*. The witness gets the entries that are durable on some data member,
+//!   and completes their quorum. An entry that only the witness had would prevent every election.
 //!
-//! A witness that is ahead binds the cluster to this leader. So before it gets ahead, a padded heartbeat must return from it: the
-//! witness's appends are small, and would pass a link that drops full-sized packets until the transport closes it.
+//! Once a witness is ahead, the cluster depends on this leader. So the witness must first echo a padded
+//! heartbeat: its appends are small, and would get through a link that drops full-sized packets until the
+//! transport closes it.
 
 use super::{Driver, Output};
 use crate::ids::MemberId;
@@ -17,11 +19,12 @@ use crate::raft::{EntryKind, LogEntry, RaftMessage, RaftMessageKind};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most unacknowledged entries. A witness that is further behind gets a snapshot, which is smaller.
+/// The maximum number of unacknowledged entries. A witness that is further behind gets a snapshot, which is
+/// smaller.
 const WINDOW_ENTRIES: u64 = 4096;
 /// Scheduling alone can delay a heartbeat response by a tick.
 const PATIENCE_TICKS_MIN: usize = 3;
-/// More than an Ethernet frame. Every release echoes a heartbeat's context.
+/// Larger than an Ethernet frame. Every release echoes a heartbeat's context.
 const PADDING: &[u8] = &[0; 2048];
 
 /// I25: the last entry that a witness may get. `on_any` is the highest index that is durable on a data voter.
@@ -29,28 +32,29 @@ pub fn witness_limit(completes_quorum: bool, on_any: u64, committed: u64) -> u64
     if completes_quorum { on_any } else { committed }
 }
 
-/// Lasts while the term and the role stay the same, except for `silent_ticks`.
+/// Reset when the term or role changes, except for `silent_ticks`.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
     feeds: BTreeMap<MemberId, Feed>,
-    /// Since each member's last message. A follower counts them only for its leader.
+    /// Ticks since each member's last message. A follower counts them only for its leader.
     silent_ticks: BTreeMap<MemberId, usize>,
-    /// An index that is durable on a data member, and the ticks that a quorum of them has been behind it.
+    /// An index that is durable on some data member, and the number of ticks for which a quorum of data
+    /// members has been behind it.
     mark: (u64, usize),
-    /// They took too long to reach the last mark.
+    /// Whether the data members took too long to reach the last `mark`.
     are_lagging: bool,
     /// The data members whose disks are too slow to wait for.
     slow: BTreeSet<MemberId>,
     is_tick_due: bool,
     is_suspended: bool,
-    /// `None` until this leader knows.
+    /// `None` until this leader has determined it.
     is_degraded: Option<bool>,
 }
 
 /// The leader's view of one witness's log.
 #[derive(Clone, Copy, Debug)]
 struct Feed {
-    /// Where the log is known or assumed to match.
+    /// The index up to which the log is known or assumed to match.
     base: u64,
     /// The last entry that was sent.
     sent: u64,
@@ -58,7 +62,8 @@ struct Feed {
     path: Path,
 }
 
-/// Whether full-sized packets have reached the witness and returned, since the data members stopped being a quorum.
+/// Whether full-sized packets have reached the witness and returned, since the data members stopped being a
+/// quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Path {
     Untested,
@@ -103,12 +108,13 @@ impl Witnesses {
 }
 
 impl Driver {
-    /// Whether commits depend on the witness. `None` unless this member leads and knows.
+    /// Whether commits depend on the witness. `None` unless this member is the leader and has determined it.
     pub(crate) fn is_degraded(&self) -> Option<bool> {
         self.witnesses.is_degraded
     }
 
-    /// A new leader does not wait again for the data members that its predecessor gave up on. Their quorum ends this at the next tick.
+    /// Keeps a new leader in degraded mode, so that it does not wait again for the data members that timed
+    /// out under its predecessor. If they form a quorum, the mode ends at the next tick.
     pub(crate) fn continue_degraded(&mut self) {
         (self.witnesses.are_lagging, self.witnesses.mark) = (true, (self.last_index(), 0));
     }
@@ -163,7 +169,7 @@ impl Driver {
             || self.data_voters().filter(is_present).count() <= self.voters().count() / 2
     }
 
-    /// Times the data members.
+    /// Advances the counters that detect silent or lagging data members.
     pub(super) fn tick_data_members(&mut self) {
         if !self.raw.raft.prs().iter().any(|(id, _)| MemberId(*id).is_witness()) {
             self.witnesses = Witnesses::default();
@@ -186,8 +192,8 @@ impl Driver {
         }
     }
 
-    /// A witness's election timer only makes it forget a silent leader. It runs out early, because if it ignored the only candidate's
-    /// first request, the outage would last another timeout.
+    /// A witness's election timer only clears a silent leader. It expires early, because ignoring the only
+    /// candidate's first request would extend the outage by another timeout.
     pub(super) fn tick_as_witness(&mut self) {
         self.raw.raft.election_elapsed += 1;
         if self.raw.raft.election_elapsed + 2 >= self.election_ticks && self.leader().is_some() {
@@ -195,7 +201,7 @@ impl Driver {
         }
     }
 
-    /// Goes back to where the witness's log may match. raft-rs does not see the rejection.
+    /// Rewinds to the index where the witness's log may match. The rejection is not passed to raft-rs.
     pub(super) fn on_witness_rejection(&mut self, from: MemberId, rejection: &RaftMessage) {
         let (index, _) = match rejection.log_term {
             0 => (rejection.reject_hint, None),
@@ -220,7 +226,7 @@ impl Driver {
         let is_tick = std::mem::take(&mut self.witnesses.is_tick_due);
         let mut is_ahead = false;
         for to in witnesses {
-            // A leader that hears nobody would put the witness ahead of its successor.
+            // An isolated leader must not advance the witness beyond the next leader's log.
             let is_heard = self.witnesses.silence(to) < PATIENCE_TICKS_MIN - 1;
             let completes_quorum = is_needed && is_heard;
             let mut feed = self.take_feed(to);
@@ -241,7 +247,7 @@ impl Driver {
         }
     }
 
-    /// Returns whether the path works.
+    /// Tests the path with a padded heartbeat if necessary. Returns whether it is known to work.
     fn test_path(&self, to: MemberId, path: &mut Path, is_tick: bool, output: &mut Output) -> bool {
         if *path == Path::Untested || *path == Path::Testing && is_tick {
             *path = Path::Testing;
@@ -260,7 +266,8 @@ impl Driver {
         Feed { base: feed.base.max(progress.matched), sent: feed.sent.max(progress.matched), ..feed }
     }
 
-    /// Sends the entries up to `last`. At a tick, it also sends what detects or repairs a loss.
+    /// Sends the entries up to `last`. On a tick, it may also send an empty append to detect a loss, or a
+    /// snapshot.
     fn feed(&self, to: MemberId, feed: &mut Feed, (last, is_tick): (u64, bool), output: &mut Output) {
         let (log, term) = (self.raw.store(), self.term());
         let progress = self.raw.raft.prs().get(to.0).expect("the witness is a member");

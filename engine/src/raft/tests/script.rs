@@ -1,4 +1,4 @@
-//! What a script can say, and what it means.
+//! The commands of the golden scripts, and their runner.
 
 use super::{Cluster, Packet, show};
 use crate::ids::MemberId;
@@ -8,66 +8,66 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::error::Error;
 
-/// What a script can do.
+/// A script command.
 #[derive(goldenscript::Command)]
 pub(super) enum Command {
-    /// A new cluster: cluster 3 log_bytes=1000
+    /// Creates a cluster: cluster 3 log_bytes=1000
     Cluster(u64, #[arg(key = "log_bytes", optional)] Option<usize>),
-    /// So many ticks for one member.
+    /// Ticks a member, once by default.
     Tick(u64, #[arg(optional)] Option<u64>),
-    /// Ticks for one member until it asks for votes.
+    /// Ticks a member until it campaigns.
     Campaign(u64),
-    /// Campaign, and settle.
+    /// Runs `campaign` and then `settle`.
     Elect(u64),
-    /// Propose at one member.
+    /// Proposes a command on a member.
     Propose(u64, String),
-    /// Delivers what is queued now, to one member or all.
+    /// Delivers the queued messages, to one member or to all.
     Deliver(#[arg(optional)] Option<u64>),
-    /// Likewise to one member, which does nothing about it before all has come.
+    /// Delivers all of a member's queued messages before taking its output.
     DeliverAtOnce(u64),
     /// Prints the queue.
     Queue,
-    /// Loses what is queued, to one member or all.
+    /// Drops the queued messages, for one member or for all.
     Drop(#[arg(optional)] Option<u64>),
-    /// Queues everything a second time.
+    /// Duplicates every queued message.
     Duplicate,
-    /// Puts what is queued aside.
+    /// Moves the queued messages to a holding queue.
     Hold,
-    /// Queues again what was put aside.
+    /// Requeues the held messages.
     Release,
-    /// One member's outstanding writes become durable, `then_send` leaves.
+    /// Makes a member's pending writes durable and sends their `then_send` messages.
     Persist(u64),
-    /// As `persist`, but the member does not hear of it yet.
+    /// Like `persist`, but does not notify the driver.
     PersistUnheard(u64),
-    /// The member hears of it.
+    /// Notifies the driver of the writes from `persist_unheard`.
     Hear(u64),
-    /// Deliver and persist until nothing is left. Snapshots are delivered too.
+    /// Delivers messages and snapshots and persists writes until the cluster is idle.
     Settle,
-    /// Loses whatever is not durable.
+    /// Crashes a member, which loses everything that is not durable.
     Crash(u64),
-    /// Of the first outstanding write one record becomes durable, and the member crashes.
+    /// Persists only the first record of the first pending write, and crashes the member.
     Tear(u64),
-    /// Starts from the disk.
+    /// Restarts a member from its disk.
     Recover(u64),
-    /// The disk forgets its log.
+    /// Erases a member's log from its disk.
     Wipe(u64),
-    /// Writes a snapshot of the applied state and keeps no older log.
+    /// Writes a snapshot of the applied state, from which the next recovery starts.
     Snapshot(u64),
-    /// The leader hears what became of a snapshot that it sent: report 1 3 false
+    /// Reports to a leader whether its snapshot was delivered: report 1 3 false
     Report(u64, u64, bool),
-    /// The leader hears that its messages do not get through: unreachable 1 3
+    /// Reports to a leader that a member is unreachable: unreachable 1 3
     Unreachable(u64, u64),
-    /// Nothing goes to or from this member.
+    /// Drops all messages to and from a member.
     Partition(u64),
-    /// Everything goes everywhere.
+    /// Removes all partitions.
     Heal,
-    /// Asks for a read index.
+    /// Requests a read index.
     Read(u64),
-    /// Hands leadership on.
+    /// Transfers leadership.
     Transfer(u64, u64),
-    /// Who could take over.
+    /// Prints the best target for a leadership transfer.
     Best(u64),
-    /// Steps a message made by hand.
+    /// Steps a message built from the arguments.
     Inject {
         to: u64,
         #[arg(key)]
@@ -88,13 +88,13 @@ pub(super) enum Command {
         reject: Option<bool>,
         #[arg(key, optional)]
         hint: Option<u64>,
-        /// Entries, as 5@2,6@2
+        /// The entries, in the form 5@2,6@2
         #[arg(key, optional)]
         entries: Option<String>,
     },
-    /// Prints where members stand.
+    /// Prints the status of each member.
     Status,
-    /// Prints what the leader knows of a follower.
+    /// Prints a leader's progress for a follower.
     Progress(u64, u64),
 }
 
@@ -221,7 +221,7 @@ impl goldenscript::Runner for Cluster {
 }
 
 impl Cluster {
-    /// What is queued now, to one member or all.
+    /// Removes and returns the queued messages, for one member or for all.
     fn take_queued(&mut self, to: Option<u64>) -> VecDeque<Packet> {
         let queued = std::mem::take(&mut self.queue).into_iter();
         let (now, later) = queued.partition(|packet| to.is_none_or(|to| to == packet.to));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 const MIB: usize = 1 << 20;
 
-/// Member 1 leads, and has committed 20 MiB that member 3 has not received. Those messages are held.
+/// Member 1 is the leader, and has committed 20 MiB that member 3 has not received. Those messages are held.
 fn with_stalled_follower() -> Cluster {
     let _probe = crate::simulation::require_probe("send_window_full");
     let mut cluster = Cluster::default();
@@ -26,7 +26,7 @@ fn with_stalled_follower() -> Cluster {
 }
 
 #[test]
-fn a_stalled_follower_is_sent_one_window_and_resumes_when_it_acknowledges() {
+fn stalled_follower_gets_one_window_and_resumes_on_ack() {
     let mut cluster = with_stalled_follower();
     assert_eq!(cluster.driver(1).progress(MemberId(3)), (1, 11), "9 MiB exceed the window of 8 MiB");
     cluster.queue.append(&mut cluster.held);
@@ -35,7 +35,7 @@ fn a_stalled_follower_is_sent_one_window_and_resumes_when_it_acknowledges() {
 }
 
 #[test]
-fn a_heartbeat_recovers_a_window_that_was_lost() {
+fn heartbeat_recovers_lost_window() {
     let mut cluster = with_stalled_follower();
     cluster.tick(1);
     cluster.settle();

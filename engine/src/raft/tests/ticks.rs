@@ -7,7 +7,7 @@ use crate::raft::{RaftMessage, RaftMessageKind, RecoveredLog, SnapshotMeta};
 use crate::time::Time;
 
 #[test]
-fn a_paused_member_ticks_once() {
+fn paused_member_ticks_once() {
     let config = Config::new(MemberId(1), ClusterId(1));
     let meta = SnapshotMeta { voters: (1..=3).map(MemberId).collect(), ..SnapshotMeta::default() };
     let log = RecoveredLog::default();
@@ -16,8 +16,8 @@ fn a_paused_member_ticks_once() {
     driver.tick(Time::from_ms(99));
     assert_eq!(driver.next_tick_at(), Time::from_ms(100), "too early");
     driver.tick(Time::from_ms(130));
-    assert_eq!(driver.next_tick_at(), Time::from_ms(200), "a little late: the beat is kept");
-    // A pause of an hour: many election timeouts by the clock, one tick for raft.
+    assert_eq!(driver.next_tick_at(), Time::from_ms(200), "a slightly late tick keeps the schedule");
+    // A one-hour pause spans many election timeouts, but counts as one tick.
     driver.tick(Time::from_ms(3_600_000));
     assert_eq!(driver.next_tick_at(), Time::from_ms(3_600_100));
     assert_eq!((driver.role(), driver.take_output()), (Role::Follower, Output::default()));
