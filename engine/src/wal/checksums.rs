@@ -1,27 +1,28 @@
-//! The checksum of any stretch of a buffer, without reading all of the stretch.
+//! Computes the checksum of any range of a buffer without reading the whole range.
 //!
-//! Behind damage a record may begin anywhere, and clients choose what stands in a log: a value can be full of what
-//! looks like the beginnings of long records. To read each of them to its end would cost the square of the tail's
-//! length: hours for a segment. A CRC is linear, so what the bytes up to `from` contributed can be taken out of the
-//! checksum of the bytes up to `to` again: moved on by as many zeros, it is a plain xor.
+//! After a corrupt record, the next one may begin at any offset, and a client's value can be full of bytes
+//! that look like the headers of long records. Checksumming each candidate would take time quadratic in the
+//! tail's length: hours for one segment. A CRC is linear, so the checksum of the prefix up to `from`,
+//! extended by `to - from` zero bytes, can be xored out of the checksum of the prefix up to `to`.
 
-/// A checksum is kept for so many bytes: less than this much is read for each stretch, at either end.
+/// The distance between stored prefix checksums. A query reads fewer bytes than this at each end of its
+/// range.
 const BLOCK_BYTES: usize = 256;
 
-/// What a number of zero bytes does to a CRC: to each value of each of its half bytes, lowest first.
+/// The effect of a run of zero bytes on a CRC: one lookup table per nibble, lowest nibble first.
 type Zeros = [[u32; 16]; 8];
 
-/// Of the bytes of a buffer, which continues with zeros.
+/// Prefix checksums of a buffer, which is treated as if it were followed by zeros.
 pub(super) struct Checksums<'a> {
     bytes: &'a [u8],
-    /// Of the bytes up to the beginning of each block.
+    /// The checksum of the bytes before each block.
     prefixes: Vec<u32>,
-    /// For 1, 2, 4, 8... zero bytes.
+    /// The tables for 1, 2, 4, 8... zero bytes.
     zeros: Vec<Zeros>,
 }
 
 impl<'a> Checksums<'a> {
-    /// Reads everything once.
+    /// Computes the prefix checksums in one pass.
     pub(super) fn new(bytes: &'a [u8]) -> Checksums<'a> {
         let mut prefixes = vec![0];
         for block in bytes.chunks_exact(BLOCK_BYTES) {
@@ -36,7 +37,7 @@ impl<'a> Checksums<'a> {
         Checksums { bytes, prefixes, zeros }
     }
 
-    /// What `crc32c_append(crc, &bytes[from..to])` is.
+    /// Equivalent to `crc32c_append(crc, &bytes[from..to])`.
     pub(super) fn append(&self, crc: u32, from: usize, to: usize) -> u32 {
         self.shift(crc ^ self.up_to(from), to - from) ^ self.up_to(to)
     }
@@ -44,7 +45,7 @@ impl<'a> Checksums<'a> {
     fn shift(&self, mut moved: u32, mut length: usize) -> u32 {
         while length > 0 {
             moved = through(&self.zeros[length.trailing_zeros() as usize], moved);
-            // Without its lowest bit.
+            // Clear the lowest set bit.
             length &= length - 1;
         }
         moved
@@ -60,7 +61,8 @@ impl<'a> Checksums<'a> {
     }
 }
 
-/// There may be a record to look for at every byte, and each asks for this some ten times.
+/// Applies a table to a CRC. This is hot: a candidate record may start at every byte, and each needs about
+/// ten calls.
 fn through(zeros: &Zeros, crc: u32) -> u32 {
     (0..8).fold(0, |sum, half| sum ^ zeros[half][(crc >> (4 * half) & 15) as usize])
 }
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_stretch_has_the_checksum_of_its_bytes() {
+    fn range_checksum_matches_direct_computation() {
         let mut bytes: Vec<u8> = (0..3000_u32).map(|at| (at * 7 + at / 256) as u8).collect();
         bytes.resize(3500, 0);
         let checksums = Checksums::new(&bytes[..3000]);

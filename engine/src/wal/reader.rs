@@ -1,8 +1,8 @@
-//! A segment read back, piece by piece, until its records end or prove to be damaged.
+//! Reads a segment incrementally, up to its last record or the first corrupt one.
 //!
-//! No more is held than the records themselves, a piece, the record that it cuts, and the last batch, which may have
-//! to be written again. Behind the last record are zeros, which need no room, or a torn tail, which is kept as far as
-//! it is not zeros: what proves it to be damage may stand anywhere in it.
+//! Besides the decoded records, the reader holds only the current chunk, a partial record, and the last
+//! batch, which may have to be rewritten. Trailing zeros are only counted. A torn tail is buffered up to
+//! those zeros, because a record that proves it to be corruption may be anywhere in it.
 
 use super::checksums::Checksums;
 use super::segment::{BODY_BYTES_MIN, RECORD_HEAD_BYTES, RECORD_MARKER, place_checksum, record};
@@ -11,32 +11,32 @@ use crate::raft::LogRecord;
 use bytes::Bytes;
 use std::ops::Range;
 
-/// Compared with at once.
+/// Zeros are detected in blocks of this size.
 const ZEROS: [u8; 4096] = [0; 4096];
 
 /// Reads one segment.
 #[derive(Debug)]
 pub struct SegmentReader {
     expected: ExpectedSegment,
-    /// No newer segment exists: only in this one can a tail be torn.
+    /// Whether this is the newest segment. Only that one can have a torn tail.
     is_last: bool,
     /// The length of the segment.
     length: usize,
-    /// `None` before it is read.
+    /// `None` until the header is read.
     read: Option<(SegmentHeader, Chain)>,
     records: Vec<LogRecord>,
     synced_bytes: usize,
-    /// What is here of the segment, from `from` on. Once there is a problem, without the zeros that it ends with.
+    /// The buffered bytes, starting at offset `from`. Once `problem` is set, trailing zeros are omitted.
     bytes: Vec<u8>,
     from: usize,
-    /// How many zeros those are.
+    /// The number of omitted trailing zeros.
     zeros: usize,
-    /// Why no record starts at the chain's end. Where nothing but zeros does, it is none.
+    /// Why no valid record starts at the end of the chain. Ignored if only zeros follow.
     problem: Option<String>,
 }
 
 impl SegmentReader {
-    /// Of a segment of `length` bytes. `is_last` says that no newer one exists.
+    /// Creates a reader for a segment of `length` bytes. `is_last` means that no newer segment exists.
     pub fn new(expected: ExpectedSegment, is_last: bool, length: usize) -> SegmentReader {
         SegmentReader {
             expected,
@@ -52,15 +52,16 @@ impl SegmentReader {
         }
     }
 
-    /// For a header of another version, which the caller has read. The first `push` must contain all of it.
+    /// Uses a header of another format version, which the caller has decoded. The first `push` must contain
+    /// the whole header.
     pub(crate) fn with_header(self, header: SegmentHeader, chain: Chain) -> SegmentReader {
         SegmentReader { synced_bytes: place(chain.end_offset), read: Some((header, chain)), ..self }
     }
 
-    /// Takes the next bytes.
+    /// Processes the next bytes of the segment.
     ///
     /// # Errors
-    /// A segment of somebody else's or of another format. Nothing is skipped, ever.
+    /// The segment belongs to another member or has another format. No data is ever skipped.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), WalError> {
         if self.problem.is_some() {
             self.push_tail(piece);
@@ -74,14 +75,14 @@ impl SegmentReader {
             }
             let header = self.bytes.get(..HEADER_BYTES).unwrap_or(&self.bytes);
             let (header, chain) = read_header(&Bytes::copy_from_slice(header), &self.expected)?;
-            // A segment appears under its name only when its header is durable.
+            // A segment gets its final name only after its header is durable.
             self.synced_bytes = place(chain.end_offset);
             self.read = Some((header, chain));
         }
         self.read_records(is_whole)
     }
 
-    /// What the segment says of itself, once that was read.
+    /// The segment's header, once it has been read.
     pub fn header(&self) -> Option<&SegmentHeader> {
         self.read.as_ref().map(|(header, _)| header)
     }
@@ -92,21 +93,21 @@ impl SegmentReader {
         self.read.as_ref().map(|(_, chain)| *chain)
     }
 
-    /// The records read since this was last asked.
+    /// Returns the records read since the last call.
     pub fn take_records(&mut self) -> Vec<LogRecord> {
         std::mem::take(&mut self.records)
     }
 
-    /// All of it was pushed.
+    /// Finishes reading, after all bytes have been pushed.
     ///
     /// # Errors
-    /// As `push`, or a segment that lost its end or what was durable.
+    /// Same as `push`, or the segment is truncated or has lost durable data.
     pub fn finish(mut self) -> Result<SegmentContents, WalError> {
-        // What the last piece ended with waited for more.
+        // Process any bytes that were still waiting for more input.
         self.length = self.from + self.bytes.len() + self.zeros;
         self.push(&[])?;
         let (header, chain) = self.read.expect("a push of all that there is reads it or fails");
-        // Also where the records that are left are whole: more of them may have been there.
+        // This is an error even if the remaining records are intact, because later ones may have been lost.
         if (self.length as u64) < header.segment_bytes {
             return Err(WalError::Short { expected: header.segment_bytes, found: self.length as u64 });
         }
@@ -150,7 +151,7 @@ impl SegmentReader {
                     let read = record(content.clone(), offset as u64);
                     let read = read.map_err(|problem| WalError::Record { offset: offset as u64, problem })?;
                     self.records.push(read);
-                    // It was durable before, if a later record knows of less.
+                    // A later record with a smaller value does not make earlier bytes less durable.
                     self.synced_bytes = self.synced_bytes.max(place(synced_bytes_of(&content)));
                     *chain = next;
                 }
@@ -181,10 +182,10 @@ impl SegmentReader {
     }
 }
 
-/// Reads one segment that is here whole.
+/// Reads a segment that is entirely in memory.
 ///
 /// # Errors
-/// As `SegmentReader`.
+/// Same as `SegmentReader`.
 pub fn read_segment(
     bytes: Bytes,
     expected: &ExpectedSegment,
@@ -195,7 +196,7 @@ pub fn read_segment(
     reader.finish()
 }
 
-/// Decodes whole, durable records that begin at the end of `chain`.
+/// Decodes complete, durable records that begin at the end of `chain`.
 #[doc(hidden)]
 pub fn read_records(mut bytes: &[u8], mut chain: Chain) -> Result<Vec<LogRecord>, WalError> {
     let mut records = Vec::new();
@@ -225,7 +226,7 @@ pub(super) fn zeros_at_end(bytes: &[u8]) -> usize {
     bytes.len() - end
 }
 
-/// What stands in front of a record's body, and where the body ends. Nothing of it is verified.
+/// A record's unverified header fields, and the end of its body.
 struct Framed {
     length: u32,
     previous: u32,
@@ -237,8 +238,8 @@ fn synced_bytes_of(body: &[u8]) -> u64 {
     u64::from_le_bytes(body[..8].try_into().expect("a body has at least 9 bytes"))
 }
 
-/// What looks like a record at the start of `rest`, or why nothing does. So much is left of a segment of `length`
-/// bytes, of which `rest` may be the beginning, if it is long enough for the least record.
+/// Parses the record header at the start of `rest`. `left` bytes remain of a segment of `length` bytes.
+/// `rest` may be a prefix of them, as long as it covers the smallest possible record.
 fn framed(rest: &[u8], left: usize, length: usize) -> Result<Framed, String> {
     if left < RECORD_HEAD_BYTES + BODY_BYTES_MIN {
         return Err(format!("{left} bytes are too few for a record"));
@@ -255,7 +256,8 @@ fn framed(rest: &[u8], left: usize, length: usize) -> Result<Framed, String> {
     Ok(Framed { length: body_length, previous, checksum, end: RECORD_HEAD_BYTES + body_bytes })
 }
 
-/// The body of the record at the chain's end, in memory of its own: what is kept of it keeps no more alive.
+/// Verifies the record at the end of the chain. Returns a copy of its body, which does not keep the buffer
+/// alive.
 fn next_record(rest: &[u8], framed: &Framed, chain: &Chain) -> Result<(Bytes, Chain), String> {
     let Framed { length, previous, checksum, end } = *framed;
     let body = &rest[RECORD_HEAD_BYTES..end];
@@ -274,14 +276,14 @@ fn next_record(rest: &[u8], framed: &Framed, chain: &Chain) -> Result<(Bytes, Ch
     Ok((Bytes::copy_from_slice(body), Chain { checksum, end_offset, ..*chain }))
 }
 
-/// How it is known that the bytes at the chain's end were durable once; `None` where nothing says so. They are `tail`,
-/// and so many zeros.
+/// Describes the evidence that the bytes at the end of the chain were once durable, or returns `None` if
+/// there is none. Those bytes are `tail` followed by `zeros` zero bytes.
 fn proof_of_durability(mut tail: Vec<u8>, zeros: usize, chain: &Chain, is_last: bool) -> Option<String> {
     if !is_last {
         return Some("a newer segment exists, so this segment was fully synced".to_owned());
     }
     let length = tail.len() + zeros;
-    // A record may begin right before the zeros, and end in some of them.
+    // A record may begin just before the trailing zeros and extend into them.
     tail.resize(length.min(tail.len() + RECORD_HEAD_BYTES + BODY_BYTES_MIN), 0);
     let later =
         IntactRecords::new(&tail, length, *chain).find(|later| later.synced_bytes > chain.end_offset)?;
@@ -310,7 +312,8 @@ pub(super) struct IntactRecords<'a> {
 }
 
 impl<'a> IntactRecords<'a> {
-    /// `length` bytes of the segment follow `origin`. `bytes` may omit final zeros, except those of a record's header.
+    /// `length` bytes of the segment follow `origin`. `bytes` may omit final zeros, except those of a
+    /// record's header.
     pub(super) fn new(bytes: &'a [u8], length: usize, origin: Chain) -> IntactRecords<'a> {
         IntactRecords { bytes, length, origin, at: 0, checksums: None }
     }

@@ -1,8 +1,9 @@
 //! Rebuilds a corrupt WAL from its intact records and those of other members. Not a stable API.
 //!
-//! An index and a term identify an entry, and the whole log before it (Raft's Log Matching property). If the records
-//! after the last corrupt one still show the last entry and the hard state, the log is therefore known, and any member may
-//! supply its missing entries, whether or not that member can start and whether or not they are committed.
+//! An index and a term identify an entry, and the whole log before it (Raft's Log Matching property). If the
+//! records after the last corrupt one still show the last entry and the hard state, the log is therefore
+//! known, and any member may supply its missing entries, whether or not that member can start and whether or
+//! not they are committed.
 //!
 //! ```text
 //!   this member   4 ◀─ 5    ?    7 ◀─ 8 ◀─ end        each arrow is the term of the previous entry
@@ -31,13 +32,14 @@ pub type LogPosition = (u64, u64);
 /// The intact parts of a WAL, and the entries that peers have supplied.
 #[derive(Debug, Default)]
 pub struct Fragments {
-    /// Oldest first. Entries that the oldest covers are not kept.
+    /// Oldest first. Entries covered by the oldest snapshot are discarded.
     snapshots: Vec<LogPosition>,
     entries: BTreeMap<LogPosition, LinkedEntry>,
-    /// Also reads segments with a corrupt header, whose owner and length cannot be verified. Only a salvage may.
+    /// Whether to read segments with a corrupt header, whose owner and length cannot be verified. Only a
+    /// salvage may set this.
     pub guesses_headers: bool,
     linker: Linker,
-    /// Each is `None` while a corrupt record may have changed it.
+    /// This and `last` are `None` while a corrupt record may have changed them.
     hard_state: Option<HardState>,
     last: Option<LogPosition>,
     /// The terms of the entries since the last gap, which no unknown record can have replaced.
@@ -49,19 +51,19 @@ pub struct Fragments {
     pub end_offset: u64,
 }
 
-/// The end of a log, without gaps.
+/// A contiguous suffix of a log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Suffix {
     /// The position before `entries`.
     pub base: LogPosition,
-    /// Up to the last entry of the log.
+    /// The entries, through the end of the log.
     pub entries: Vec<LogEntry>,
-    /// The current one.
+    /// The latest hard state.
     pub hard_state: HardState,
 }
 
 impl Fragments {
-    /// For a member with these snapshots, oldest first.
+    /// Creates an empty set for a member with these snapshots, oldest first.
     pub fn new(snapshots: Vec<LogPosition>) -> Fragments {
         Fragments { snapshots, ..Fragments::default() }
     }
@@ -71,7 +73,7 @@ impl Fragments {
         self.snapshots.first().map_or(0, |(index, _)| *index)
     }
 
-    /// Reads the next segment that exists. Bytes that could not be read must not be given as zeros.
+    /// Reads the next existing segment. Do not substitute zeros for unreadable bytes.
     pub fn push_segment(&mut self, bytes: &[u8], expected: &ExpectedSegment) {
         let header = Bytes::copy_from_slice(&bytes[..bytes.len().min(HEADER_BYTES)]);
         let Ok((header, chain)) = read_header(&header, expected) else {
@@ -102,14 +104,14 @@ impl Fragments {
             }
         }
         self.end_offset = chain.end_offset;
-        // On a disk that is known to corrupt data, an invalid last record is not taken for a torn write.
+        // On a disk that is known to corrupt data, an invalid last record is not treated as a torn write.
         let used_bytes = (bytes.len() - zeros_at_end(bytes)) as u64;
         if used_bytes > chain.end_offset || (bytes.len() as u64) < segment_bytes {
             self.skip_gap();
         }
     }
 
-    /// Records are missing here. I24: they may have held a vote, or replaced entries.
+    /// Notes that records are missing at this point. I24: they may have held a vote, or replaced entries.
     pub fn skip_gap(&mut self) {
         (self.hard_state, self.last, self.terms, self.linker) = (None, None, None, Linker::default());
     }
@@ -151,7 +153,8 @@ impl Fragments {
         self.terms = Some(terms);
     }
 
-    /// The history of the newest entry that the intact records show to be committed. `manifests` may know its ID.
+    /// The history of the newest entry that the intact records show to be committed. `manifests` may supply
+    /// its ID.
     pub fn committed(&self, manifests: &[History]) -> Option<History> {
         let (index, term) = self.committed?;
         Some(History::ending_in((index, term), self.epoch_ids.get(&term).copied()).identified_by(manifests))
@@ -166,7 +169,7 @@ impl Fragments {
         }
     }
 
-    /// In the order of their indexes, including those that were replaced.
+    /// All known entries in index order, including those that were replaced.
     pub fn entries(&self) -> impl Iterator<Item = &LinkedEntry> {
         self.entries.values()
     }
@@ -176,7 +179,7 @@ impl Fragments {
         self.hard_state
     }
 
-    /// As much of the log as is known, back from its end. `None` if the end or the hard state is lost.
+    /// The longest known suffix of the log. `None` if the end of the log or the hard state is lost.
     pub fn suffix(&self) -> Option<Suffix> {
         let (hard_state, mut base, mut entries) = (self.hard_state?, self.last?, Vec::new());
         while let Some(linked) = self.entries.get(&base)
@@ -196,7 +199,7 @@ impl Fragments {
         (previous_term.is_some() || exists()).then_some(position)
     }
 
-    /// The suffix, once it reaches back to a snapshot. Nothing is lost then.
+    /// Returns the suffix if it reaches back to a snapshot, which means that no entry is lost.
     pub fn whole_log(&self) -> Option<Suffix> {
         self.suffix().filter(|suffix| self.snapshots.iter().any(|snapshot| suffix.after(*snapshot).is_some()))
     }
@@ -211,7 +214,8 @@ impl Suffix {
     }
 }
 
-/// The checksum of a corrupt header. The first record repeats it after its marker and its length, but shares its sector.
+/// Guesses the checksum of a corrupt header. The first record repeats it after its marker and length, but
+/// shares the header's sector.
 fn guess_checksum(segment: &[u8]) -> Option<u32> {
     let repeated = u32::from_le_bytes(*segment.get(HEADER_BYTES + 8..)?.first_chunk()?);
     let has_first = segment[HEADER_BYTES..].starts_with(&RECORD_MARKER);
@@ -219,12 +223,13 @@ fn guess_checksum(segment: &[u8]) -> Option<u32> {
     intact_header(segment[..HEADER_BYTES].to_vec()).is_none().then(checksum)
 }
 
-/// The header of a segment of any member.
+/// Decodes a segment header without checking which member it belongs to.
 pub fn intact_header(bytes: Vec<u8>) -> Option<SegmentHeader> {
     decode_header(&bytes.into()).ok().map(|(header, _)| header)
 }
 
-/// Whether a segment that reports another format has a valid header of this one, apart from the version field.
+/// Whether a segment that reports another format has a valid header of this one, apart from the version
+/// field.
 pub fn has_corrupt_version(header: &[u8]) -> bool {
     let fields = header.get(MAGIC.len() + 4..).unwrap_or_default();
     let corrected = [&MAGIC[..], &VERSION.to_le_bytes(), fields].concat();

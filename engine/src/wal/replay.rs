@@ -1,22 +1,22 @@
-//! From records to the log they add up to.
+//! Replays WAL records to reconstruct the Raft log.
 
 use crate::ids::MemberId;
 use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use std::collections::VecDeque;
 
-/// Where the log stands after its last record. The shell keeps one, to write it into the next segment's header.
+/// The state of the log after its last record. The server tracks it for the next segment's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogTail {
-    /// In force.
+    /// The current hard state.
     pub hard_state: HardState,
-    /// The last entry, 0 for none.
+    /// The index of the last entry, or 0 if there is none.
     pub last_index: u64,
     /// Its term.
     pub last_term: u64,
 }
 
 impl LogTail {
-    /// A record was written.
+    /// Updates the tail after a record is written.
     pub fn note(&mut self, record: &LogRecord) {
         match record {
             LogRecord::Append { hard_state, entries } => {
@@ -32,63 +32,64 @@ impl LogTail {
     }
 }
 
-/// Records that are whole and yet do not add up to a log: written by a faulty release, or files are missing.
+/// The records are intact but do not form a valid log. Either a buggy release wrote them, or files are
+/// missing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// Entries are missing in between.
+    /// The entries are not consecutive.
     #[error("entries are not consecutive: entry {found} follows entry {last}")]
     Gap {
-        /// The last one before it.
+        /// The index before the gap.
         last: u64,
-        /// The one found.
+        /// The index after the gap.
         found: u64,
     },
     /// An entry replaces one that is committed.
     #[error("entry {found} overwrites a committed entry (commit index {commit})")]
     Overwrites {
-        /// The one found.
+        /// The index of the new entry.
         found: u64,
-        /// As the hard state before it says.
+        /// The commit index of the preceding hard state.
         commit: u64,
     },
-    /// Terms only go up, in a log and in the hard state.
+    /// A term decreased, in the log or in the hard state.
     #[error("{what} regressed from term {before} to {found}")]
     TermBack {
-        /// Which one.
+        /// Where it decreased: the log or the hard state.
         what: &'static str,
-        /// Before.
+        /// The previous term.
         before: u64,
-        /// Found.
+        /// The lower term that followed.
         found: u64,
     },
-    /// A vote that was given is another within its term: this member would have voted twice.
+    /// The vote changed within a term, so this member would have voted twice.
     #[error("conflicting votes in term {term}: first for {before}, then for {found}")]
     Vote {
         /// The term.
         term: u64,
-        /// Whom it was given first.
+        /// The first vote.
         before: MemberId,
-        /// Whom it was given then.
+        /// The conflicting vote.
         found: MemberId,
     },
-    /// The hard state counts entries as committed that are not there, or forgets some that were.
+    /// The commit index is beyond the end of the log, or has decreased.
     #[error(
         "invalid commit index {commit}: the last index is {last} and the previous commit index is {before}"
     )]
     Commit {
-        /// As the hard state says.
+        /// The commit index in the hard state.
         commit: u64,
-        /// The commit before it.
+        /// The previous commit index.
         before: u64,
-        /// The last entry.
+        /// The index of the last entry.
         last: u64,
     },
     /// A segment does not continue the one before it.
     #[error("segment begins at {found:?}, but the previous segment ends at {expected:?}")]
     Segment {
-        /// As the records add up.
+        /// The tail computed from the preceding records.
         expected: LogTail,
-        /// As the header says.
+        /// The tail in the segment's header.
         found: LogTail,
     },
     /// The newest snapshot is too old for the oldest segment: files are missing.
@@ -96,10 +97,10 @@ pub enum ReplayError {
     MissingEntries {
         /// The snapshot's index.
         snapshot: u64,
-        /// What the log follows.
+        /// The index that precedes the log.
         base: u64,
     },
-    /// The snapshot stands after the log's end: no record says that it was installed.
+    /// The snapshot is beyond the end of the log, and no record shows that it was installed.
     #[error(
         "the newest snapshot is at index {snapshot}, but the WAL ends at index {last} and does not record its \
          installation"
@@ -113,69 +114,70 @@ pub enum ReplayError {
     /// The snapshot and the log disagree about an entry.
     #[error("entry {index} has term {log} in the WAL but term {snapshot} in the snapshot")]
     SnapshotDiffers {
-        /// Where.
+        /// The entry's index.
         index: u64,
         /// Its term in the log.
         log: u64,
-        /// The snapshot's.
+        /// Its term in the snapshot.
         snapshot: u64,
     },
 }
 
-/// Adds records up to a log, oldest first.
+/// Reconstructs a log from its records, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct LogReplay {
     has_begun: bool,
     tail: LogTail,
-    /// The last entry before the first segment read: the newest snapshot covers all up to it, or files are missing.
+    /// The last index before the first segment read. The newest snapshot must cover it, or files are missing.
     removed: u64,
-    /// The base's term is 0 where that entry was only in segments that are removed.
+    /// The base's term is 0 if that entry existed only in removed segments.
     terms: Terms,
     /// The entries after `covered`.
     pub(super) entries: VecDeque<LogEntry>,
-    /// The data in `entries`.
+    /// The total size of the data in `entries`.
     entries_bytes: usize,
     /// Above this, committed entries are dropped, oldest first.
     entries_bytes_max: Option<usize>,
-    /// The entries up to here are not kept: a snapshot covers them, or a second pass reads them again.
+    /// The entries up to this index are discarded, because a snapshot covers them or a second pass rereads
+    /// them.
     covered: u64,
 }
 
 /// The committed entries after a snapshot that a bounded replay did not keep.
 #[derive(Debug)]
 pub(crate) struct DroppedEntries {
-    /// The snapshot's index if there are none.
+    /// The index of the last dropped entry, or the snapshot's index if none was dropped.
     pub(crate) last_index: u64,
     /// Distinguishes them from the entries that they replaced.
     pub(crate) terms: Terms,
 }
 
 impl LogReplay {
-    /// A log without a beginning: the first segment's header gives it one.
+    /// Creates an empty replay. The first segment's header sets its starting position.
     pub fn new() -> LogReplay {
         LogReplay::default()
     }
 
-    /// As `new`, of a log that is to be finished with a snapshot at this index or later.
+    /// Like `new`, for a log that will be finished with a snapshot at or after `covered`.
     pub fn after(covered: u64) -> LogReplay {
         LogReplay { covered, ..LogReplay::default() }
     }
 
-    /// Like `after`, but keeps at most `bytes_max` of entry data, unless the uncommitted entries alone are larger. Finish
-    /// it with `engine::StateReplay`, which applies the dropped entries in a second pass.
+    /// Like `after`, but keeps at most `bytes_max` of entry data, unless the uncommitted entries alone are
+    /// larger. Finish it with `engine::StateReplay`, which applies the dropped entries in a second pass.
     pub fn bounded(covered: u64, bytes_max: usize) -> LogReplay {
         LogReplay { entries_bytes_max: Some(bytes_max), ..LogReplay::after(covered) }
     }
 
-    /// Where the log stands: what the next segment's header is to say.
+    /// The current tail of the log, for the next segment's header.
     pub fn tail(&self) -> LogTail {
         self.tail
     }
 
-    /// A segment begins.
+    /// Starts the next segment.
     ///
     /// # Errors
-    /// It does not continue what came before.
+    /// The segment does not continue the previous one.
     pub fn begin_segment(&mut self, header: &super::SegmentHeader) -> Result<(), ReplayError> {
         if self.has_begun && header.tail != self.tail {
             return Err(ReplayError::Segment { expected: self.tail, found: header.tail });
@@ -189,16 +191,17 @@ impl LogReplay {
         Ok(())
     }
 
-    /// One record.
+    /// Replays one record.
     ///
     /// # Errors
-    /// It does not continue what came before.
+    /// The record is inconsistent with the preceding ones.
     pub fn push(&mut self, record: LogRecord) -> Result<(), ReplayError> {
         self.has_begun = true;
         let before = self.tail.hard_state;
         match &record {
             LogRecord::Append { entries, .. } => self.check_entries(entries)?,
-            // The snapshot replaces whatever was here; a commit beyond it would have refused it.
+            // The snapshot replaces the whole log. Raft would have rejected it if a later entry were
+            // committed.
             LogRecord::Installed { .. } => {}
         }
         self.tail.note(&record);
@@ -218,7 +221,7 @@ impl LogReplay {
     fn append(&mut self, entry: LogEntry) {
         if entry.index <= self.terms.base_index() {
             probe!("replaced_entry_of_a_removed_segment");
-            // A new leader replaced what the removed segments ended with and nobody had committed.
+            // A new leader overwrote uncommitted entries at the end of the removed segments.
             self.terms = Terms::after(entry.index - 1, 0);
         }
         probe!("replaced_entries_replayed", entry.index <= self.terms.last_index());
@@ -285,17 +288,17 @@ impl LogReplay {
         Ok(())
     }
 
-    /// I17: whether the log says of a snapshot at this place that it is this member's: it holds the entry there, which was
-    /// persisted before it was applied and long before a snapshot of it was written; or the record that a snapshot
-    /// was installed there. A file that stands anywhere else was received and not installed, or never received.
+    /// I17: whether the log confirms that a snapshot at this position is this member's. Either the log has
+    /// that entry, which was persisted before it was applied and snapshotted, or it records that a snapshot
+    /// was installed there. Any other snapshot file was received but never installed, or came from elsewhere.
     pub fn vouches_for(&self, index: u64, term: u64) -> bool {
         self.terms.at(index) == Some(term)
     }
 
-    /// The log after the newest snapshot that it vouches for.
+    /// Returns the log after `snapshot`, which should be the newest one that passes `vouches_for`.
     ///
     /// # Errors
-    /// The snapshot is older than the log's beginning, or not one that the log vouches for.
+    /// The snapshot predates the start of the log, or does not pass `vouches_for`.
     pub fn finish(mut self, snapshot: &SnapshotMeta) -> Result<RecoveredLog, ReplayError> {
         let (index, covered) = (snapshot.index, self.covered);
         assert!(index >= covered, "a snapshot at {index}, where one at {covered} was to come");

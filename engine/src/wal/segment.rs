@@ -1,54 +1,55 @@
-//! Records: how they are written, and what a segment of them reads as. `reader` reads them back.
+//! The encoding of WAL records, and the decoded contents of a segment. `reader` reads segments.
 
 use super::{Chain, HEADER_BYTES, SegmentHeader};
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::raft::{LogRecord, fields};
 use bytes::Bytes;
 
-/// In front of every record, so that one can be looked for behind damage.
+/// Precedes every record, so that records can be found after a corrupt region.
 pub(super) const RECORD_MARKER: [u8; 4] = *b"dRec";
-/// Marker, length of the body, the checksum before, the checksum of this.
+/// The marker, the body's length, the previous record's checksum, and this record's checksum.
 pub(super) const RECORD_HEAD_BYTES: usize = 16;
 /// `synced_bytes` and the kind.
 pub(super) const BODY_BYTES_MIN: usize = 9;
 
-/// What a record's checksum covers before its body.
+/// The size of the prefix that a record's checksum covers before the body.
 const PLACE_BYTES: usize = 20;
 
 /// The length of a closing record.
 pub const CLOSING_BYTES: u64 = 30;
 
-/// What a segment holds.
+/// The decoded contents of a segment.
 #[derive(Debug, PartialEq)]
 pub struct SegmentContents {
     /// Its header.
     pub header: SegmentHeader,
-    /// In order; without those that were taken from the reader before. A closing record is one without entries.
+    /// The records in order, except those already taken from the reader. A closing record appears as an
+    /// append without entries.
     pub records: Vec<LogRecord>,
-    /// Where the next record would start. Whatever is behind it is zeros or a torn tail.
+    /// The offset of the next record. Only zeros or a torn tail follow it.
     pub end_offset: u64,
-    /// How much of it is known to have been durable: the last record says so. What lies between here and
-    /// `end_offset` may be in the operating system's cache alone, and a sync that succeeds does not prove otherwise
-    /// where one failed before.
+    /// The length that is known to be durable, according to the last record. The bytes from here to
+    /// `end_offset` may be only in the page cache, and a successful fsync after a failed one does not prove
+    /// otherwise.
     pub synced_bytes: u64,
-    /// What was read there, from `synced_bytes` to `end_offset`.
+    /// The bytes from `synced_bytes` to `end_offset`.
     pub doubtful: Bytes,
-    /// To append to this segment, or to begin the next one.
+    /// The chain for appending to this segment or starting the next one.
     pub chain: Chain,
-    /// What is torn, where something is: zeros must take its place, durably, before anything is written there.
+    /// Describes the torn tail, if any. It must be durably zeroed before anything is written there.
     pub torn: Option<String>,
 }
 
 impl SegmentContents {
-    /// Whether nothing stands behind what is known to have been durable, but for the closing record that says so.
+    /// Whether all records are known to be durable, except for the closing record that proves it.
     pub fn is_closed(&self) -> bool {
         let is_empty = self.end_offset == HEADER_BYTES as u64;
         is_empty || self.end_offset - self.synced_bytes == CLOSING_BYTES
     }
 }
 
-/// Appends records to `out`: what is to be written at `chain.end_offset()`, which moves on. `synced_bytes` is how
-/// much of the segment, from its start, is durable now.
+/// Encodes records into `out`, to be written at `chain.end_offset()`, and advances `chain`. `synced_bytes` is
+/// the length of the segment's durable prefix.
 pub fn encode_batch(chain: &mut Chain, records: &[LogRecord], synced_bytes: u64, out: &mut Vec<u8>) {
     assert!(synced_bytes <= chain.end_offset, "{synced_bytes} bytes durable of {} written", chain.end_offset);
     out.reserve(records.iter().map(size_hint).sum());
@@ -75,15 +76,15 @@ fn size_hint(record: &LogRecord) -> usize {
     64 + entries.iter().map(fields::entry_bytes).sum::<usize>()
 }
 
-/// Appends a closing record to `out`, as `encode_batch` does: everything before it is durable. It changes nothing in the
-/// log, and counts as the proof that the last batch was not torn. It needs no sync: that is why nobody waits for it.
+/// Like `encode_batch`, for a closing record, which states that everything before it is durable. It does not
+/// change the log, but proves that the last batch was not torn. It needs no fsync, so nothing waits for it.
 pub fn encode_closing(chain: &mut Chain, out: &mut Vec<u8>) {
     let (start, durable) = (chain.end_offset, chain.end_offset);
     encode_batch(chain, &[LogRecord::Append { hard_state: None, entries: Vec::new() }], durable, out);
     assert_eq!(chain.end_offset - start, CLOSING_BYTES, "a closing record has one length");
 }
 
-/// Covers the place as well as the content: a record is only valid where it was written.
+/// Covers the record's position as well as its content, so that a record is valid only where it was written.
 fn record_checksum(segment: u32, offset: u64, length: u32, previous: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(place_checksum(segment, offset, length, previous), body)
 }
@@ -99,9 +100,10 @@ pub(super) fn place_checksum(segment: u32, offset: u64, length: u32, previous: u
 
 /// Derives the checksum of a segment's header from its last record, if that is a closing record.
 ///
-/// The header's checksum is the only unknown input of that record's, and a CRC is linear, so it can be run backwards.
+/// The header's checksum is the only unknown input to that record's checksum, and a CRC is linear, so it can
+/// be run backwards.
 pub(super) fn checksum_from_closing(segment: &[u8]) -> Option<u32> {
-    /// CRC-32C's, reflected.
+    /// The reflected CRC-32C polynomial.
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     let at = segment.windows(RECORD_MARKER.len()).rposition(|window| window == RECORD_MARKER)?;
     let found = segment.get(at..at + CLOSING_BYTES as usize)?;
@@ -137,7 +139,7 @@ fn put_record(out: &mut Vec<u8>, record: &LogRecord) {
     }
 }
 
-/// The record that starts at `offset`: no more than what comes before it can have been durable when it was written.
+/// Decodes the body of the record at `offset`. Its `synced_bytes` cannot exceed `offset`.
 pub(super) fn record(body: Bytes, offset: u64) -> Result<LogRecord, DecodeError> {
     let mut decoder = Decoder::new(body);
     let synced_bytes = decoder.u64("record, synced bytes")?;

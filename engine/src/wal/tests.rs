@@ -49,7 +49,8 @@ fn records() -> Vec<LogRecord> {
     ]
 }
 
-/// A segment of one record a batch, each batch durable before the next: its bytes, and where records start.
+/// Builds a segment with one record per batch, each durable before the next. Returns its bytes and the record
+/// offsets.
 fn segment(padding: usize) -> (Vec<u8>, Vec<usize>) {
     let (mut bytes, mut chain) = encode_header(&header(LogTail::default()));
     let mut starts = Vec::new();
@@ -77,22 +78,22 @@ fn read(bytes: &[u8], is_last: bool) -> Result<SegmentContents, WalError> {
     whole
 }
 
-/// As a member starts: what has been read is taken before there is more.
+/// Takes the records after each chunk, as a starting member does.
 fn read_as_they_come(bytes: &[u8], is_last: bool, piece_bytes: usize) -> Vec<LogRecord> {
     let mut reader = SegmentReader::new(EXPECTED, is_last, bytes.len());
     let mut records = Vec::new();
     for (place, piece) in bytes.chunks(piece_bytes).enumerate() {
-        reader.push(piece).expect("it is read whole");
+        reader.push(piece).expect("the segment is valid");
         let has_header = (place + 1) * piece_bytes >= HEADER_BYTES || piece.len() < piece_bytes;
         assert_eq!(reader.header().is_some(), has_header, "piece {place} of {piece_bytes} bytes");
         records.extend(reader.take_records());
     }
-    records.extend(reader.finish().expect("it is read whole").records);
+    records.extend(reader.finish().expect("the segment is valid").records);
     records
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn segment_round_trips() {
     for padding in [0, 1, 15, 16, 4096] {
         let (bytes, starts) = segment(padding);
         for is_last in [true, false] {
@@ -107,12 +108,12 @@ fn what_was_written_is_read() {
 }
 
 #[test]
-fn a_tail_cut_anywhere_leaves_the_records_before_it() {
+fn truncated_tail_keeps_earlier_records() {
     let (bytes, starts) = segment(0);
     for length in starts[0]..bytes.len() {
         for padding in [0, 64] {
             let mut cut = bytes[..length].to_vec();
-            // Not zeros: a record may end in zeros, and would be whole again.
+            // Do not pad with zeros, which could complete a record that ends in zeros.
             cut.resize(length + padding, 0x5a);
             let whole = starts.iter().filter(|start| **start <= length).count() - 1;
             let contents = read(&cut, true).unwrap();
@@ -126,7 +127,7 @@ fn a_tail_cut_anywhere_leaves_the_records_before_it() {
 }
 
 #[test]
-fn a_bit_flipped_anywhere_is_noticed() {
+fn every_bit_flip_is_detected() {
     let (bytes, starts) = segment(32);
     let end = starts[5];
     for bit in 0..end * 8 {
@@ -134,7 +135,7 @@ fn a_bit_flipped_anywhere_is_noticed() {
         flipped[bit / 8] ^= 1 << (bit % 8);
         let found = read(&flipped, true);
         if bit / 8 >= starts[4] {
-            // The very last batch: nothing behind it says that it was durable. It counts as torn.
+            // No later record proves that the last batch was durable, so it counts as torn.
             let contents = found.unwrap();
             assert_eq!(contents.records, records()[..4], "bit {bit}");
             assert!(contents.torn.is_some());
@@ -151,8 +152,8 @@ fn a_bit_flipped_anywhere_is_noticed() {
 }
 
 #[test]
-fn a_batch_that_was_not_durable_may_lose_its_middle() {
-    // Three records in one batch: the disk wrote the third, not the second. Nobody was told of any.
+fn unsynced_batch_with_hole_is_torn() {
+    // Of three records in one unacknowledged batch, the disk wrote the third but not the second.
     let (mut bytes, mut chain) = encode_header(&header(LogTail::default()));
     let mut starts = Vec::new();
     let synced = chain.end_offset();
@@ -166,9 +167,9 @@ fn a_batch_that_was_not_durable_may_lose_its_middle() {
     assert!(contents.torn.is_some());
 }
 
-/// The same behind a closing record: no batch is in doubt any more, only the closing record itself.
+/// After a closing record, corruption of the last batch is detected. Only the closing record can be torn.
 #[test]
-fn a_closing_record_proves_the_last_batch() {
+fn closing_record_proves_last_batch_durable() {
     let (mut bytes, starts) = segment(0);
     let before = read(&bytes, true).unwrap();
     assert!(!before.is_closed());
@@ -194,7 +195,7 @@ fn a_closing_record_proves_the_last_batch() {
 }
 
 #[test]
-fn a_segment_is_as_long_as_its_header_says() {
+fn segment_shorter_than_declared_is_rejected() {
     let (header_bytes, _) =
         encode_header(&SegmentHeader { segment_bytes: 300, ..header(LogTail::default()) });
     for (length, is_cut) in [(HEADER_BYTES, true), (299, true), (300, false), (400, false)] {
@@ -203,13 +204,14 @@ fn a_segment_is_as_long_as_its_header_says() {
         let found = read(&bytes, true);
         let short = WalError::Short { expected: 300, found: length as u64 };
         assert_eq!(found.as_ref().err(), is_cut.then_some(&short), "{length} bytes");
-        assert!(is_cut || found.unwrap().is_closed(), "nothing is in it");
+        assert!(is_cut || found.unwrap().is_closed(), "an empty segment is closed");
     }
 }
 
-/// A client may write values full of what looks like the beginnings of long records. A real one behind them is found.
+/// A client's value may be full of bytes that look like headers of long records. A real record after them is
+/// still found.
 #[test]
-fn a_tail_full_of_what_looks_like_records_is_looked_through() {
+fn record_is_found_after_fake_record_headers() {
     let (mut bytes, mut chain) = encode_header(&header(LogTail::default()));
     let start = bytes.len();
     let long = 1_000_000_u32;
@@ -224,10 +226,10 @@ fn a_tail_full_of_what_looks_like_records_is_looked_through() {
     );
     let end = bytes.len();
     bytes[start + 20] ^= 1;
-    assert!(read(&bytes, true).unwrap().torn.is_some(), "nothing says that it was durable");
+    assert!(read(&bytes, true).unwrap().torn.is_some(), "no later record proves it durable");
     let synced = chain.end_offset();
     encode_batch(&mut chain, &[append(None, &[(2, 1)])], synced, &mut bytes);
-    let Err(WalError::Corrupt { offset, proof, .. }) = read(&bytes, true) else { panic!("not noticed") };
+    let Err(WalError::Corrupt { offset, proof, .. }) = read(&bytes, true) else { panic!("the corruption was not detected") };
     assert_eq!(offset, start as u64);
     assert_eq!(proof, format!("the record at offset {end} shows that {end} bytes had been synced"));
 }
@@ -260,10 +262,11 @@ fn errors_name_expected_and_found() {
 }
 
 #[test]
-fn no_more_was_durable_than_was_written() {
+fn synced_bytes_beyond_record_offset_is_rejected() {
     let (mut bytes, chain) = encode_header(&header(LogTail::default()));
     let start = chain.end_offset();
-    // As if it were to stand further on, so that it may say more: the checksum covers the place, and is made anew.
+    // Encode for a later offset to allow a larger `synced_bytes`, then recompute the checksum for the real
+    // offset.
     let mut further_on = Chain { end_offset: start + 1, ..chain };
     encode_batch(&mut further_on, &[append(None, &[(1, 1)])], start + 1, &mut bytes);
     let (length, body) = (bytes.len() - start as usize - 16, start as usize + 16);
@@ -288,7 +291,7 @@ fn recovered(state: HardState, entries: &[(u64, u64)]) -> Result<RecoveredLog, R
 }
 
 #[test]
-fn replay_adds_records_up() {
+fn replay_reconstructs_log() {
     let found = replay(&records()).unwrap().finish(&meta(9, 2));
     assert_eq!(found, recovered(hard_state(3, 9), &[(10, 3)]));
     let found = replay(&records()[..3]).unwrap().finish(&meta(0, 0));
@@ -297,9 +300,10 @@ fn replay_adds_records_up() {
     assert_eq!(found, recovered(hard_state(2, 2), &[(3, 2)]), "the snapshot raises the commit");
 }
 
-/// A file is in the directory before the log says that its snapshot was installed, and others may put one there.
+/// A snapshot file exists before the log records its installation, and files may also be copied in from
+/// outside.
 #[test]
-fn replay_vouches_for_snapshots_that_it_holds_or_that_were_installed() {
+fn replay_vouches_only_for_logged_or_installed_snapshots() {
     let before = replay(&records()[..3]).unwrap();
     let places: Vec<u64> = (0..30).filter(|index| before.vouches_for(*index, 2)).collect();
     assert_eq!(places, [2, 3], "entry 1 is of term 1, and nothing is after 3");
@@ -310,12 +314,12 @@ fn replay_vouches_for_snapshots_that_it_holds_or_that_were_installed() {
     assert_eq!(differs, Err(ReplayError::SnapshotDiffers { index: 3, log: 2, snapshot: 1 }));
     let installed = replay(&records()).unwrap();
     let places: Vec<u64> = (0..30).filter(|index| installed.vouches_for(*index, 2)).collect();
-    assert_eq!(places, [9], "the snapshot at 9 was installed, what was before it is gone");
+    assert_eq!(places, [9], "the snapshot at 9 replaced the earlier entries");
     assert!(installed.vouches_for(10, 3));
 }
 
 #[test]
-fn replay_refuses_what_does_not_add_up() {
+fn replay_rejects_inconsistent_records() {
     let missing = replay(&records()).unwrap().finish(&meta(8, 2));
     assert_eq!(missing, Err(ReplayError::MissingEntries { snapshot: 8, base: 9 }));
     let differs = replay(&records()[..3]).unwrap().finish(&meta(1, 7));
@@ -329,7 +333,7 @@ fn replay_refuses_what_does_not_add_up() {
         ("the hard state's term goes back", append(Some((1, 1)), &[])),
         ("the commit goes back", append(Some((2, 0)), &[])),
         ("the commit beyond the log", append(Some((2, 4)), &[])),
-        ("an index at the end of numbers", append(Some((2, 1)), &[(u64::MAX, 2)])),
+        ("the maximum index", append(Some((2, 1)), &[(u64::MAX, 2)])),
     ];
     for (name, record) in cases {
         let mut records = records()[..3].to_vec();
@@ -339,20 +343,20 @@ fn replay_refuses_what_does_not_add_up() {
 }
 
 #[test]
-fn a_vote_is_given_once_in_a_term() {
+fn replay_rejects_second_vote_in_term() {
     let voted = |term, vote| {
         let hard_state = HardState { term, vote: MemberId(vote), commit: 0 };
         LogRecord::Append { hard_state: Some(hard_state), entries: Vec::new() }
     };
     let twice = replay(&[voted(3, 1), voted(3, 2)]).unwrap_err();
     assert_eq!(twice.to_string(), "conflicting votes in term 3: first for 1, then for 2");
-    assert!(replay(&[voted(3, 1), voted(3, 0)]).is_err(), "a vote that is taken back can be given again");
+    assert!(replay(&[voted(3, 1), voted(3, 0)]).is_err(), "clearing a vote would allow a second one");
     assert!(replay(&[voted(3, 0), voted(3, 2), voted(3, 2), voted(4, 0), voted(4, 1)]).is_ok());
 }
 
-/// By which the next segment says that it follows this one, and no other.
+/// The next segment's header uses this checksum to identify its predecessor.
 #[test]
-fn a_chain_ends_with_the_checksum_of_its_last_record() {
+fn chain_checksum_matches_last_record() {
     let (_, mut chain) = encode_header(&header(LogTail::default()));
     let mut seen = vec![chain.checksum()];
     for record in records() {
@@ -365,22 +369,22 @@ fn a_chain_ends_with_the_checksum_of_its_last_record() {
 }
 
 #[test]
-fn a_segment_continues_the_one_before_it() {
+fn segment_must_continue_previous_one() {
     let mut replayed = replay(&records()[..3]).unwrap();
     let tail = replayed.tail();
     assert_eq!(tail, LogTail { hard_state: hard_state(2, 1), last_index: 3, last_term: 2 });
     assert_eq!(replayed.begin_segment(&header(tail)), Ok(()));
     assert!(replayed.begin_segment(&header(LogTail { last_index: 4, ..tail })).is_err());
-    // The oldest one kept: everything before it is in the snapshot.
+    // The oldest remaining segment. The snapshot covers everything before it.
     let mut late = LogReplay::new();
     late.begin_segment(&header(tail)).unwrap();
     late.push(append(None, &[(4, 2)])).unwrap();
     assert_eq!(late.finish(&meta(3, 2)), recovered(hard_state(2, 3), &[(4, 2)]));
 }
 
-/// A header is believed once its checksum is right: numbers in it are added to all the same.
+/// A header with a valid checksum is trusted, but arithmetic on its fields must not overflow.
 #[test]
-fn a_log_that_begins_at_the_end_of_numbers_is_refused() {
+fn log_starting_at_max_index_is_rejected() {
     let tail = LogTail { last_index: u64::MAX, ..LogTail::default() };
     for index in [1, u64::MAX] {
         let mut late = LogReplay::new();
@@ -390,9 +394,10 @@ fn a_log_that_begins_at_the_end_of_numbers_is_refused() {
     }
 }
 
-/// The snapshot covered entry 3 of term 2 when the segment with it went; in the next one a new leader replaced it.
+/// The segment that ended with entry 3 of term 2 was removed. In the next segment, a new leader replaced that
+/// entry.
 #[test]
-fn a_removed_segment_may_end_with_entries_that_were_replaced() {
+fn entries_of_removed_segment_can_be_overwritten() {
     let tail = LogTail { hard_state: hard_state(2, 1), last_index: 3, last_term: 2 };
     let after = |records: &[LogRecord]| {
         let mut late = LogReplay::new();
@@ -404,19 +409,19 @@ fn a_removed_segment_may_end_with_entries_that_were_replaced() {
     assert_eq!(found.clone().finish(&meta(3, 3)), recovered(hard_state(3, 3), &[(4, 3)]));
     assert_eq!(found.clone().finish(&meta(4, 3)), recovered(hard_state(3, 4), &[]));
     let missing = Err(ReplayError::MissingEntries { snapshot: 2, base: 3 });
-    assert_eq!(found.finish(&meta(2, 3)), missing, "only a later snapshot lets a segment go");
+    assert_eq!(found.finish(&meta(2, 3)), missing, "the snapshot must cover the removed segments");
     let again = [replaced, append(Some((4, 1)), &[(2, 4)]), append(None, &[(3, 4)])];
     assert_eq!(after(&again).unwrap().finish(&meta(3, 4)), recovered(hard_state(4, 3), &[]));
     let committed = after(&[append(None, &[(1, 3)])]).unwrap_err();
     assert_eq!(committed, ReplayError::Overwrites { found: 1, commit: 1 });
 }
 
-/// A start takes the memory of what is behind its snapshot.
+/// Startup needs memory only for the entries after the snapshot.
 #[test]
-fn what_a_snapshot_covers_is_replayed_without_its_data() {
+fn replay_discards_entries_covered_by_snapshot() {
     let mut replay = LogReplay::after(2);
     for record in [append(Some((1, 0)), &[(1, 1), (2, 1), (3, 1)]), append(Some((1, 3)), &[(4, 1)])] {
-        replay.push(record).expect("one after the other");
+        replay.push(record).expect("the entries are consecutive");
     }
     assert_eq!(replay.entries, [entry(3, 1), entry(4, 1)]);
     assert!((1..=4).all(|index| replay.vouches_for(index, 1)));

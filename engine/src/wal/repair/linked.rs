@@ -1,4 +1,5 @@
-//! Entries with the term of their predecessor, and their encoding between members (docs/data-format.md#repair-calls).
+//! Entries with the term of their predecessor, and their encoding between members
+//! (docs/data-format.md#repair-calls).
 
 use super::LogPosition;
 use crate::codec::{DecodeError, Decoder, Encode};
@@ -14,19 +15,19 @@ pub struct LinkedEntry {
     pub previous_term: Option<u64>,
 }
 
-/// Links the entries of consecutive records. A gap needs a new one.
+/// Links the entries of consecutive records. Use a new `Linker` after a gap.
 #[derive(Debug, Default)]
 pub struct Linker(Terms);
 
 impl Linker {
-    /// The log is known to end here.
+    /// Notes that the log is known to end at this position.
     pub(super) fn continue_at(&mut self, (index, term): LogPosition) {
         if self.0.at(index) != Some(term) {
             self.0 = Terms::after(index, term);
         }
     }
 
-    /// Takes the next record.
+    /// Returns the linked entries of the next record.
     pub fn link(&mut self, record: LogRecord) -> Vec<LinkedEntry> {
         match record {
             LogRecord::Append { entries, .. } => entries.into_iter().map(|entry| self.push(entry)).collect(),
@@ -47,7 +48,7 @@ impl Linker {
     }
 }
 
-/// One message.
+/// Encodes entries as one checksummed message.
 pub fn encode_linked(linked: &[LinkedEntry]) -> Vec<u8> {
     let mut out = Vec::new();
     fields::put_entries(&mut out, &linked.iter().map(|linked| linked.entry.clone()).collect::<Vec<_>>());

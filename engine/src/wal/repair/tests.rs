@@ -13,7 +13,7 @@ const EXPECTED: ExpectedSegment = ExpectedSegment {
 };
 const FIRST: LogPosition = (1, 1);
 
-/// A segment with votes and replaced entries, and the log that it adds up to.
+/// A segment with votes and replaced entries, and the log that replaying it produces.
 struct Written {
     bytes: Vec<u8>,
     log: Suffix,
@@ -67,7 +67,7 @@ fn flipped(bytes: &[u8], at: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_peer_restores_the_exact_log_unless_its_end_is_lost() {
+fn peer_restores_exact_log_unless_end_is_lost() {
     for seed in 0..12 {
         let Written { bytes, log, last_record_offset } = write(seed);
         let message = encode_linked(&read(&bytes).entries().cloned().collect::<Vec<_>>());
@@ -89,7 +89,7 @@ fn a_peer_restores_the_exact_log_unless_its_end_is_lost() {
 }
 
 #[test]
-fn two_corrupt_logs_never_add_up_to_a_wrong_one() {
+fn merging_corrupt_logs_never_yields_wrong_log() {
     let mut restored = 0;
     for seed in 0..2000 {
         let (Written { bytes, log, last_record_offset }, mut random) = (write(seed), Random::new(!seed));
@@ -101,12 +101,12 @@ fn two_corrupt_logs_never_add_up_to_a_wrong_one() {
             restored += 1;
         }
     }
-    // The others have lost a header, the same record, or both sides of a change of term.
+    // The other cases lost a header, the same record, or both sides of a term change.
     assert!(restored > 1000, "only {restored} logs were restored");
 }
 
 #[test]
-fn a_salvage_reads_the_records_after_a_corrupt_header() {
+fn salvage_reads_records_after_corrupt_header() {
     let Written { bytes, log, .. } = write(1);
     for at in 0..HEADER_BYTES {
         let mut fragments = Fragments { guesses_headers: true, ..Fragments::new(vec![FIRST]) };
@@ -116,7 +116,7 @@ fn a_salvage_reads_the_records_after_a_corrupt_header() {
 }
 
 #[test]
-fn a_salvage_reads_the_records_after_a_lost_first_sector() {
+fn salvage_reads_records_after_lost_first_sector() {
     for seed in 0..100 {
         let Written { mut bytes, log, last_record_offset } = write(seed);
         bytes[..last_record_offset.min(512)].fill(seed as u8);
@@ -128,13 +128,13 @@ fn a_salvage_reads_the_records_after_a_lost_first_sector() {
 }
 
 #[test]
-fn a_truncated_segment_has_no_known_end() {
+fn truncated_segment_has_no_suffix() {
     let bytes = write(1).bytes;
     assert!((0..bytes.len()).all(|length| read(&bytes[..length]).suffix().is_none()));
 }
 
 #[test]
-fn a_snapshot_of_another_term_is_not_in_the_log() {
+fn suffix_after_requires_matching_term() {
     let log = write(1).log;
     let LogEntry { index, term, .. } = log.entries[0];
     assert_eq!(log.after((index, term)), Some(&log.entries[1..]));
@@ -142,7 +142,7 @@ fn a_snapshot_of_another_term_is_not_in_the_log() {
 }
 
 #[test]
-fn a_corrupt_message_is_rejected() {
+fn corrupt_message_is_rejected() {
     let message = encode_linked(&read(&write(1).bytes).entries().cloned().collect::<Vec<_>>());
     for at in 0..message.len() {
         decode_linked(flipped(&message, at).into()).unwrap_err();
@@ -151,7 +151,7 @@ fn a_corrupt_message_is_rejected() {
 }
 
 #[test]
-fn a_corrupt_version_field_is_not_a_later_format() {
+fn corrupt_version_is_distinguished_from_newer_format() {
     let mut header = flipped(&write(1).bytes[..HEADER_BYTES], MAGIC.len());
     assert!(has_corrupt_version(&header));
     let (fields, checksum) = header.split_at_mut(HEADER_BYTES - 4);
