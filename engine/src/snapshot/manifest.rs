@@ -47,7 +47,7 @@ impl FileList {
     }
 }
 
-/// The files that a `.snap` file names, from its first bytes. `None` if more bytes are needed.
+/// Returns the files that a `.snap` file names, given a prefix of it. `None` if more bytes are needed.
 ///
 /// # Errors
 /// The bytes are corrupt.

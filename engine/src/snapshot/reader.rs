@@ -1,4 +1,4 @@
-//! Bytes, as they come, to a state.
+//! Incrementally decodes a snapshot into a state.
 
 pub(crate) mod reindex;
 
@@ -24,8 +24,8 @@ use crate::state::State;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Reads a snapshot that is pushed in pieces of any size. Nothing is believed before its checksum, and nothing is
-/// handed out before the state hash.
+/// Reads a snapshot that is pushed in chunks of any size. Each section is decoded only after its checksum is
+/// verified, and the state is returned only after its hash is verified.
 #[derive(Debug, Default)]
 pub struct Reader {
     layout: Layout,
@@ -36,7 +36,7 @@ pub struct Reader {
     /// The leases of the index runs.
     flushed_leases: BTreeMap<LeaseId, Lease>,
     records: Merge,
-    /// Without those of the index runs.
+    /// Excludes the records of the index runs.
     record_count: u64,
     pub(crate) footprint: Footprint,
     /// `None` if the state is to be resident.
@@ -47,7 +47,7 @@ pub struct Reader {
     skips_hash: bool,
 }
 
-/// The sizes of what a snapshot has delivered so far, from which the memory of its index is estimated.
+/// The sizes of the records read so far, used to estimate the index's memory.
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
     /// The versions that will be packed, and the length of their keys and inline values.
@@ -98,7 +98,7 @@ struct End {
 }
 
 impl Reader {
-    /// Nothing read yet.
+    /// Creates a reader that builds a resident state.
     pub fn new() -> Reader {
         Reader::default()
     }
@@ -107,7 +107,8 @@ impl Reader {
         Reader { layout, ..Reader::default() }
     }
 
-    /// A reader that builds a paged state, and ends with `finish_paged`. Only a local file may be a manifest.
+    /// Creates a reader that builds a paged state; finish it with `finish_paged`. Only a local file may be a
+    /// manifest.
     #[doc(hidden)]
     pub fn paged(is_local: bool) -> Reader {
         let sections = Sections::accepting(if is_local { &[MAGIC, MANIFEST_MAGIC] } else { &[MAGIC] });
@@ -120,25 +121,26 @@ impl Reader {
         Reader { pager: Some(Pager::resume(received)), ..Reader::default() }
     }
 
-    /// The stubs that were made since the last call, and their values back to back, to be written to value files.
+    /// Returns the stubs created since the last call and their concatenated values, to be written to value
+    /// files.
     #[doc(hidden)]
     pub fn take_values(&mut self) -> (Vec<RecordRef>, Vec<u8>) {
         self.pager.as_mut().map(Pager::take_values).unwrap_or_default()
     }
 
-    /// `None` unless it has read a manifest.
+    /// The manifest's file list. `None` unless a manifest has been read.
     #[doc(hidden)]
     pub fn files(&self) -> Option<&FileList> {
         self.files.as_ref()
     }
 
-    /// Takes the contents of the next index run that the manifest names.
+    /// Adds the contents of the next index run that the manifest names.
     pub(crate) fn add_run(&mut self, entries: Merge, lease_changes: Vec<Lease>) {
         self.records.append(entries);
         apply_lease_changes(&mut self.flushed_leases, lease_changes);
     }
 
-    /// Like `finish`, with the files that a manifest names or that `take_values` was written to.
+    /// Like `finish`, with the files that a manifest names or that hold the output of `take_values`.
     #[doc(hidden)]
     pub fn finish_paged(
         mut self,
@@ -153,7 +155,7 @@ impl Reader {
         Ok((meta, state))
     }
 
-    /// Takes the next bytes in.
+    /// Processes the next bytes of the snapshot.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let mut sections = std::mem::take(&mut self.sections);
         let taken = sections.push(bytes, |kind, payload| self.take_section(kind, payload));
@@ -161,7 +163,7 @@ impl Reader {
         taken
     }
 
-    /// The state, where the whole snapshot was read and is what its writer had.
+    /// Returns the state, after checking that the snapshot is complete and that its state hash matches.
     pub fn finish(mut self) -> Result<(SnapshotMeta, State), SnapshotError> {
         let is_manifest = self.sections.magic == MANIFEST_MAGIC;
         let at = self.sections.finish()?;
@@ -314,22 +316,22 @@ impl Reader {
     }
 }
 
-/// The members in a `.snap` file, from its first bytes. Empty unless its header is intact.
+/// Returns the members from a prefix of a `.snap` file. Empty unless its header is intact.
 pub fn named_members(prefix: &[u8]) -> Vec<Member> {
     let mut reader = Reader::paged(true);
-    // The header has a checksum of its own, so corruption behind it does not matter.
+    // The header has its own checksum, so corruption after it does not matter.
     _ = reader.push(prefix);
     reader.header.map(|header| header.members.into_values().collect()).unwrap_or_default()
 }
 
-/// The history in a `.snap` file, from its first bytes. `None` unless its header is intact.
+/// Returns the history from a prefix of a `.snap` file. `None` unless its header is intact.
 pub fn named_history(prefix: &[u8]) -> Option<History> {
     let mut reader = Reader::paged(true);
     _ = reader.push(prefix);
     reader.header.map(|header| header.history)
 }
 
-/// The revision and the compacted revision of a `.snap` file, from its first bytes.
+/// Returns the revision and the compacted revision from a prefix of a `.snap` file.
 pub fn named_revisions(prefix: &[u8]) -> Option<(i64, i64)> {
     let mut reader = Reader::paged(true);
     _ = reader.push(prefix);
@@ -366,12 +368,12 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
     Ok(header)
 }
 
-/// Every cluster has one.
+/// Reads the cluster version, which is required.
 fn read_version(from: &mut Decoder) -> Result<Release, DecodeError> {
     read_release(from)?.ok_or_else(|| from.error("cluster version", "none found"))
 }
 
-/// It begins at 1: 0 is no revision.
+/// Auth revisions start at 1, so 0 is invalid.
 fn read_auth_revision(from: &mut Decoder) -> Result<u64, DecodeError> {
     match read_counter(from, "auth revision")? {
         0 => Err(from.error("auth revision", "expected at least 1, found 0")),
@@ -447,8 +449,8 @@ fn read_end(mut from: Decoder) -> Result<End, DecodeError> {
     Ok(End { lease_count, record_count, hash })
 }
 
-/// Which keys are attached to which lease is not written: the newest version of each key says it. I9: the lease of each
-/// must be there.
+/// Rebuilds the leases' key sets, which are not stored, from the newest version of each key. I9: each key's
+/// lease must exist.
 pub(crate) fn attach_keys(leased: Vec<RecordRef>, leases: &mut Lessor) -> Result<(), String> {
     for record in leased {
         if !leases.contains(record.lease()) {

@@ -1,4 +1,4 @@
-//! Bytes, as they come, to the sections of a snapshot, each of which is under a checksum.
+//! Splits a snapshot's byte stream into checksummed sections.
 
 use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, RUN_VERSION, SnapshotError, section};
 use crate::codec::{DecodeError, Decoder, Encode};
@@ -8,13 +8,13 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// The magic number and the format version.
 const PREAMBLE_BYTES: usize = 12;
-/// Kind and length before a payload, checksum after it.
+/// The kind and length before a payload, and the checksum after it.
 const SECTION_FRAME_BYTES: usize = 9;
 
-/// No cluster counts so far.
+/// No real counter reaches this value.
 const COUNTER_LIMIT: u64 = 1 << 62;
 
-/// What goes up by one: far from where that would overflow.
+/// Reads a counter, and rejects values so large that incrementing could overflow.
 pub(super) fn read_counter(from: &mut Decoder, what: &'static str) -> Result<u64, DecodeError> {
     let count = from.u64(what)?;
     if count >= COUNTER_LIMIT {
@@ -23,7 +23,7 @@ pub(super) fn read_counter(from: &mut Decoder, what: &'static str) -> Result<u64
     Ok(count)
 }
 
-/// Cuts what is pushed, in pieces of any size.
+/// Splits input that is pushed in chunks of any size into sections.
 #[derive(Debug)]
 pub(crate) struct Sections {
     accepted: &'static [[u8; 8]],
@@ -36,7 +36,7 @@ pub(crate) struct Sections {
     is_over: bool,
 }
 
-/// Appends kind, length, payload, and the checksum of all that and of every section before.
+/// Appends a section: its kind, length and payload, and a running checksum over it and all earlier sections.
 pub(crate) fn put_section(out: &mut Vec<u8>, crc: &mut u32, kind: u8, payload: &[u8]) {
     put_section_with(out, crc, kind, |out| out.extend_from_slice(payload));
 }
@@ -65,12 +65,12 @@ impl Default for Sections {
 }
 
 impl Sections {
-    /// For a file that begins with one of these magic numbers.
+    /// Creates a parser for a file that begins with one of these magic numbers.
     pub(crate) fn accepting(accepted: &'static [[u8; 8]]) -> Sections {
         Sections { accepted, magic: [0; 8], buffer: BytesMut::new(), at: 0, crc: 0, is_over: false }
     }
 
-    /// Takes the next bytes in; `take` gets the kind and the payload of each section that is whole.
+    /// Processes the next bytes, and calls `take` with the kind and payload of each complete section.
     pub(crate) fn push(
         &mut self,
         bytes: &[u8],
@@ -90,7 +90,7 @@ impl Sections {
         Ok(())
     }
 
-    /// All was pushed. Where it ended, for what is found wrong with the whole.
+    /// Checks that the input is complete. Returns the end offset, for errors that concern the whole snapshot.
     pub(crate) fn finish(self) -> Result<u64, SnapshotError> {
         if !self.is_over {
             return Err(self.error("truncated before the last section".to_owned()));
@@ -101,7 +101,7 @@ impl Sections {
         Ok(self.at)
     }
 
-    /// Whether the preamble is there and good; `false` where more bytes are needed to tell.
+    /// Validates and consumes the preamble. Returns false if more bytes are needed.
     fn take_preamble(&mut self) -> Result<bool, SnapshotError> {
         if self.buffer.len() < PREAMBLE_BYTES {
             return Ok(false);
@@ -156,7 +156,7 @@ impl Sections {
     }
 }
 
-/// Whether the bytes of a snapshot are those that its writer wrote. No state is made of them, so it takes no memory.
+/// Verifies a snapshot's checksums without building a state, so it buffers only one section at a time.
 #[derive(Debug)]
 pub struct SnapshotCheck(Sections);
 
@@ -167,18 +167,18 @@ impl Default for SnapshotCheck {
 }
 
 impl SnapshotCheck {
-    /// Takes the next bytes in.
+    /// Processes the next bytes.
     ///
     /// # Errors
-    /// They are damaged.
+    /// The bytes are corrupt.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.0.push(bytes, |_, _| Ok(()))
     }
 
-    /// All was pushed.
+    /// Finishes the check, after all bytes have been pushed.
     ///
     /// # Errors
-    /// Something is missing, or is there that does not belong to it.
+    /// The snapshot is truncated or has trailing bytes.
     pub fn finish(self) -> Result<(), SnapshotError> {
         self.0.finish().map(|_| ())
     }

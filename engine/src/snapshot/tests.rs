@@ -1,4 +1,4 @@
-//! What is written is read back, and nothing else is.
+//! Snapshots round-trip, and corrupt snapshots are rejected.
 
 use super::{Reader, SnapshotCheck, Writer, meta_of};
 use crate::command::{Caller, Command, Proposal};
@@ -27,14 +27,14 @@ fn empty() -> State {
     state
 }
 
-/// Applies commands as entries of their own.
+/// Applies each command as a separate entry.
 fn apply(state: &mut State, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         let index = state.applied().0 + 1;
         state.begin_entry(index, 2, None);
         let id = CommandId { member: MemberId(1), boot: 1, number: index };
         let applied = state.apply(&Proposal { id, caller: Caller::Anonymous, command });
-        applied.expect("a new request").outcome.expect("nothing to refuse");
+        applied.expect("a new request").outcome.expect("the command succeeds");
     }
 }
 
@@ -52,17 +52,17 @@ fn delete(key: &str) -> Command {
     Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
-/// Both in one revision.
+/// Puts and deletes a key in one revision.
 fn put_and_delete(key: &str) -> Command {
     let (Command::Put(put), Command::DeleteRange(delete)) = (put(key, b"x".to_vec(), 5), delete(key)) else {
-        unreachable!("made just now");
+        unreachable!("the helpers return these variants");
     };
     let nested = |op| TxnOp::Txn(Txn { compares: Vec::new(), success: vec![op], failure: Vec::new() });
     let success = vec![nested(TxnOp::Put(put)), nested(TxnOp::DeleteRange(delete))];
     Command::Txn(Txn { compares: Vec::new(), success, failure: Vec::new() })
 }
 
-/// A little of everything.
+/// A small state with keys, leases, alarms, member attributes and auth data.
 fn small() -> State {
     let mut state = empty();
     let member = *state.members().keys().next().expect("two members");
@@ -117,7 +117,7 @@ fn auth() -> impl Iterator<Item = AuthChange> {
     changes.into_iter()
 }
 
-/// Many leases and keys, some of them large, one of them hot, over many sections.
+/// A state that spans many sections, with many leases and keys, some large values and one hot key.
 fn large(seed: u64) -> State {
     let mut state = empty();
     let mut random = Random::new(seed);
@@ -147,7 +147,7 @@ fn write(state: &State) -> Vec<u8> {
     pieces(state).concat()
 }
 
-/// Reads pieces of at most `piece_bytes_max` bytes.
+/// Reads a snapshot in chunks of at most `piece_bytes_max` bytes.
 fn read(bytes: &[u8], piece_bytes_max: u64) -> Result<(SnapshotMeta, State), super::SnapshotError> {
     let mut random = Random::new(piece_bytes_max);
     let mut reader = Reader::new();
@@ -161,7 +161,7 @@ fn read(bytes: &[u8], piece_bytes_max: u64) -> Result<(SnapshotMeta, State), sup
     reader.finish()
 }
 
-/// By whoever makes a state of it, and by whoever only looks.
+/// Also asserts that `Reader` and `SnapshotCheck` agree.
 #[track_caller]
 fn is_damaged(bytes: &[u8]) -> bool {
     let mut check = SnapshotCheck::default();
@@ -191,9 +191,9 @@ fn assert_same(found: &State, expected: &State) {
     }
 }
 
-/// What operators and the other members are told of a state is asked of a view.
+/// Reports to operators and to other members are computed from a view.
 #[test]
-fn a_view_says_what_the_state_said_when_it_was_taken() {
+fn view_is_unaffected_by_later_changes() {
     let mut state = small();
     let (view, store_hash, members) = (state.view(), state.mvcc.hash(), state.members().clone());
     apply(&mut state, [delete("a")]);
@@ -207,14 +207,14 @@ fn a_view_says_what_the_state_said_when_it_was_taken() {
 }
 
 #[test]
-fn a_state_is_read_back_from_pieces_of_any_size() {
+fn state_round_trips_with_any_chunk_size() {
     for state in [empty(), small(), large(1), large(2)] {
         let bytes = write(&state);
         for piece_bytes_max in [7, 1000, 65_536, 10_000_000] {
             if piece_bytes_max < 100 && bytes.len() > 100_000 {
                 continue;
             }
-            let (found_meta, found) = read(&bytes, piece_bytes_max).expect("what was written is read");
+            let (found_meta, found) = read(&bytes, piece_bytes_max).expect("the snapshot is valid");
             assert_eq!(found_meta, meta_of(&state));
             assert_same(&found, &state);
         }
@@ -222,9 +222,9 @@ fn a_state_is_read_back_from_pieces_of_any_size() {
 }
 
 #[test]
-fn what_is_read_goes_on_like_what_was_written() {
+fn restored_state_behaves_like_original() {
     let mut original = large(3);
-    let (_, mut copy) = read(&write(&original), 5000).expect("what was written is read");
+    let (_, mut copy) = read(&write(&original), 5000).expect("the snapshot is valid");
     for state in [&mut original, &mut copy] {
         let revoke = Command::LeaseExpire(state.leases.iter().take(199).map(Lease::grant).collect());
         let revision = state.store().revision();
@@ -238,7 +238,7 @@ fn what_is_read_goes_on_like_what_was_written() {
 }
 
 #[test]
-fn bytes_do_not_tell_how_far_a_compaction_has_come() {
+fn encoding_is_independent_of_compaction_progress() {
     let mut state = large(4);
     let revision = state.store().revision();
     apply(&mut state, [Command::Compact(revision - 300)]);
@@ -247,13 +247,13 @@ fn bytes_do_not_tell_how_far_a_compaction_has_come() {
         assert_eq!(write(&state).len(), before.len());
     }
     assert_eq!(write(&state), before);
-    let (_, found) = read(&before, 4096).expect("what was written is read");
+    let (_, found) = read(&before, 4096).expect("the snapshot is valid");
     assert_eq!(found.hash(), state.hash());
     assert_eq!(write(&found), before);
 }
 
 #[test]
-fn a_view_is_written_while_the_state_goes_on() {
+fn state_can_change_while_view_is_written() {
     let mut state = large(5);
     let before = write(&state);
     let mut writer = Writer::new(meta_of(&state), state.view());
@@ -269,30 +269,30 @@ fn a_view_is_written_while_the_state_goes_on() {
 }
 
 #[test]
-fn a_hot_key_is_written_over_several_sections() {
+fn hot_key_spans_several_sections() {
     let mut state = empty();
     apply(&mut state, (0..90).map(|_| put("hot", vec![b'h'; 200_000], 0)));
     apply(&mut state, [put("zzz", b"after".to_vec(), 0)]);
     assert!(pieces(&state).len() > 3, "one key's versions fill more than a section");
-    let (_, found) = read(&write(&state), 100_000).expect("what was written is read");
+    let (_, found) = read(&write(&state), 100_000).expect("the snapshot is valid");
     assert_same(&found, &state);
 }
 
 #[test]
-fn many_leases_are_written_in_pieces_of_some_64_kib() {
+fn many_leases_are_written_in_64_kib_chunks() {
     let mut state = empty();
     let ids = (-3000..3000).filter(|id| *id != 0);
     apply(&mut state, ids.map(|id| Command::LeaseGrant { id: LeaseId(id), ttl_secs: 60 }));
     let pieces = pieces(&state);
     assert!(pieces.len() < 10, "{} pieces for 200 kB", pieces.len());
     assert!(pieces.iter().all(|piece| piece.len() < 65 * 1024));
-    let (_, found) = read(&pieces.concat(), 100_000).expect("what was written is read");
+    let (_, found) = read(&pieces.concat(), 100_000).expect("the snapshot is valid");
     assert_same(&found, &state);
 }
 
-/// Otherwise all that follows a damaged length would be kept in memory, as the rest of its section.
+/// Otherwise everything after a corrupt length would be buffered as part of that section.
 #[test]
-fn a_section_above_two_gibibytes_is_rejected_by_its_length() {
+fn section_above_2_gib_is_rejected_by_length() {
     for (length, is_refused) in [(2 << 30, false), ((2 << 30) + 1, true), (u32::MAX, true)] {
         let begun =
             [&super::MAGIC[..], &1_u32.to_le_bytes(), &[super::section::HEADER], &length.to_le_bytes()]
@@ -310,7 +310,7 @@ fn every_truncation_is_an_error() {
     }
     let mut longer = bytes.clone();
     longer.push(0);
-    assert!(is_damaged(&longer), "a byte more");
+    assert!(is_damaged(&longer), "a trailing byte");
     longer.extend_from_slice(&bytes);
     assert!(is_damaged(&longer), "twice");
 }
@@ -318,7 +318,7 @@ fn every_truncation_is_an_error() {
 #[test]
 fn every_flipped_bit_is_an_error() {
     let mut bytes = write(&small());
-    // Most of it are windows of commands, all alike: every bit of the rest, and a sample of those.
+    // Most bytes are the repetitive dedup window, so only sample those, and flip every bit of the rest.
     for at in (0..bytes.len()).filter(|at| *at < 500 || at % 101 == 0) {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
@@ -332,23 +332,23 @@ fn every_flipped_bit_is_an_error() {
         assert!(is_damaged(&bytes), "byte {at}");
         bytes[at] ^= 0x10;
     }
-    assert!(!is_damaged(&bytes), "as it was");
+    assert!(!is_damaged(&bytes), "the original bytes");
 }
 
-/// Whatever its checksums say: the next entry, grant or put would count beyond what a number holds.
+/// Even with valid checksums, because the next entry, grant or put could overflow the counter.
 #[test]
-fn counters_at_the_end_of_numbers_are_refused() {
+fn counters_near_overflow_are_rejected() {
     let mut state = small();
     for applied in [(1 << 62, 2), (u64::MAX, 2), (100, u64::MAX)] {
         state.applied = applied;
-        let error = read(&write(&state), 1000).expect_err("no cluster counts so far");
+        let error = read(&write(&state), 1000).expect_err("the counter is too large");
         assert!(error.problem.contains("expected a value below 4611686018427387904"), "{error}");
     }
 }
 
-/// The hash that was kept as versions came is held against those that are written.
+/// The writer compares the incrementally maintained hash with the hash of the versions that it writes.
 #[test]
-fn memory_that_changed_is_noticed_by_whoever_writes_it_down() {
+fn writer_detects_memory_corruption() {
     let state = small();
     let damage = |change| {
         let mut view = state.view();
@@ -358,6 +358,6 @@ fn memory_that_changed_is_noticed_by_whoever_writes_it_down() {
         writer.damage()
     };
     assert_eq!(damage(0), None);
-    let found = damage(1).expect("a bit is another");
+    let found = damage(1).expect("the hash differs");
     assert_eq!((found.revision, found.found), (state.mvcc.revision(), state.mvcc.hash()));
 }

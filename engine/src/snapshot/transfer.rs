@@ -1,40 +1,42 @@
-//! A snapshot on its way: from the state to the disk, from one member to another.
+//! Snapshots in transit, to the disk or between members.
 
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::SnapshotMeta;
 use crate::state::{State, StateView};
 
-/// A request to write the state aside (see `Effects::checkpoint`).
+/// A request to write a checkpoint of the state (see `Effects::checkpoint`).
 #[derive(Debug, PartialEq)]
 pub struct Checkpoint {
-    /// Where it stands in the log.
+    /// The state's log position and membership.
     pub meta: SnapshotMeta,
-    /// The state, cheap and unchanging.
+    /// An immutable view of the state, which is cheap to clone.
     pub state: StateView,
 }
 
-/// A snapshot for a member that lags behind the log.
+/// A snapshot for a member that needs entries older than the log.
 #[derive(Debug, PartialEq)]
 pub struct OutgoingSnapshot {
-    /// To announce it with, once its state has arrived: the addressee's shell hands both in together.
+    /// The Raft message that announces the snapshot. The recipient's server passes it to the engine together
+    /// with the received state.
     pub message: PeerMessage,
-    /// Where it stands in the log.
+    /// The state's log position and membership.
     pub meta: SnapshotMeta,
-    /// The state, cheap and unchanging.
+    /// An immutable view of the state, which is cheap to clone.
     pub state: StateView,
 }
 
-/// A snapshot that arrived whole.
+/// A fully received snapshot.
 #[derive(Clone, Debug)]
 pub struct ReceivedSnapshot {
-    /// The announcement.
+    /// The Raft message that announces the snapshot.
     pub message: PeerMessage,
-    /// The state, decoded; its file is durable under the shell's hand.
+    /// The decoded state. The server has already made its file durable.
     pub state: Box<State>,
 }
 
 impl ReceivedSnapshot {
-    /// Gives the state the history in the announcement. Call it before the state's manifest is written.
+    /// Copies the history from the announcement into the state. Call it before the state's manifest is
+    /// written.
     #[doc(hidden)]
     pub fn adopt_history(&mut self) {
         if let PeerBody::Raft(announcement) = &self.message.body {

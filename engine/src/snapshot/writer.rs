@@ -1,4 +1,4 @@
-//! A view to bytes, one piece at a time.
+//! Incrementally encodes a state view as a snapshot.
 
 use super::sections::{put_section, put_section_with};
 use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
@@ -11,18 +11,18 @@ use crate::raft::SnapshotMeta;
 use crate::release::put_release;
 use crate::state::{MemoryDamage, StateView, put_alarms, put_members, put_removed};
 
-/// A section may grow so large before it ends between two versions of one key: the next section has to skip that key's
-/// older versions again.
+/// The size at which a section is split even between two versions of one key. This is costly, because the
+/// next section has to skip that key's older versions again.
 const SECTION_BYTES_WITHIN_KEY: usize = 16 * 1024 * 1024;
-/// A section of records in address order. Each takes one read, and one round trip to a peer.
+/// The size of a section of records in address order. Each takes one read, and one round trip to a peer.
 const SEQUENTIAL_SECTION_BYTES: usize = 256 * 1024;
 /// A record's header and its two lengths.
 const RECORD_FIELDS_BYTES: usize = 44;
 const _: () = assert!(SECTION_BYTES_WITHIN_KEY + RECORD_FIELDS_BYTES + COMMAND_BYTES_MAX <= UNIT_BYTES_MAX);
-/// An encoded lease.
+/// The size of an encoded lease.
 pub(crate) const LEASE_BYTES: u64 = 33;
 
-/// Writes a snapshot piece by piece; between two pieces the state may change as it likes, the view does not.
+/// Encodes a snapshot in chunks. It reads an immutable view, so the state may change between chunks.
 #[derive(Debug)]
 pub struct Writer {
     state: StateView,
@@ -35,7 +35,7 @@ pub struct Writer {
     upcoming: Vec<RecordRef>,
     /// The receiver has the values of the stubs before this revision.
     resume_revision: i64,
-    /// Such stubs, which were chosen along with `upcoming`.
+    /// The stubs before `resume_revision` that were chosen along with `upcoming`.
     upcoming_stubs: Vec<RecordRef>,
     auth: AuthWriter,
     /// The leases that are left to write. A manifest has only the changes that its index runs lack.
@@ -44,7 +44,7 @@ pub struct Writer {
     last_record: Option<(Vec<u8>, (i64, u32))>,
     lease_count: u64,
     record_count: u64,
-    /// Of the records written.
+    /// The recomputed hash of the records written so far.
     recount: Recount,
     crc: u32,
 }
@@ -60,7 +60,7 @@ enum Next {
 }
 
 impl Writer {
-    /// A writer of `state`, which stands in the log where `meta` says.
+    /// Creates a writer for `state`, whose log position is `meta`.
     pub fn new(meta: SnapshotMeta, state: StateView) -> Writer {
         assert_eq!(meta.index, state.applied.0, "a snapshot holds the state at its index");
         let auth = AuthWriter::new(state.auth.clone());
@@ -83,14 +83,15 @@ impl Writer {
         }
     }
 
-    /// A writer of the manifest of a paged state that has no write buffer.
+    /// Creates a writer for the manifest of a paged state that has no write buffer.
     #[doc(hidden)]
     pub fn manifest(meta: SnapshotMeta, state: StateView) -> Writer {
         Writer { is_manifest: true, ..Writer::new(meta, state) }
     }
 
-    /// A writer whose records follow this member's value files, so that their values can be read sequentially. Every
-    /// release reads records in any order. The bytes are the same each time for one member, but not between members.
+    /// Creates a writer that orders records like this member's value files, so that their values can be read
+    /// sequentially. Every release reads records in any order. The output is deterministic for one member,
+    /// but differs between members.
     #[doc(hidden)]
     pub fn sequential(meta: SnapshotMeta, state: StateView) -> Writer {
         Writer { by_address: Some(ByAddress::new(&state.mvcc)), ..Writer::new(meta, state) }
@@ -103,7 +104,8 @@ impl Writer {
         Writer { resume_revision, ..self }
     }
 
-    /// Does a bounded part of the work that the next `upcoming` would otherwise do. Returns false once none is left.
+    /// Does a bounded part of the work that the next `upcoming` would otherwise do. Returns false once none
+    /// is left.
     #[doc(hidden)]
     pub fn prepare(&mut self) -> bool {
         self.by_address.as_mut().is_some_and(ByAddress::scan_step)
@@ -130,8 +132,8 @@ impl Writer {
         &mut self.upcoming
     }
 
-    /// Whether what was written is what it should be, once all is. Whoever reads a snapshot that it is not refuses it: so it must
-    /// not take the place of an older one.
+    /// Reports memory corruption detected while writing. Call it after the last piece. Readers reject such a
+    /// snapshot, so it must not replace an older one.
     pub fn damage(&self) -> Option<MemoryDamage> {
         assert_eq!(self.next, Next::Nothing, "all is written");
         self.state.damage(&self.recount).filter(|_| !self.is_manifest)

@@ -1,7 +1,7 @@
 //! Decides which files to rewrite after compactions, so that disk use follows the size of the state.
 //!
-//! All decisions are made on the view of a checkpoint. What is compacted there is compacted in every later state, so
-//! the results are valid for all of them. Older views and manifests keep the old files.
+//! All decisions are made on the view of a checkpoint. What is compacted there is compacted in every later
+//! state, so the results are valid for all of them. Older views and manifests keep the old files.
 
 use super::chunk_bytes;
 use super::run::RunWriter;
@@ -13,13 +13,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Files beyond those that the data needs, before small ones are merged.
+/// The number of files allowed beyond what the data needs, before small ones are merged.
 const SMALL_FILES_MAX: u64 = 32;
-/// One cleanup moves at most this many versions, or as many as the store has, which bounds its memory. The next cleanup continues.
+/// One cleanup moves at most this many versions, or as many as the store has, which bounds its memory. The
+/// next cleanup continues.
 const MOVED_VERSIONS_MAX: u64 = 2_000_000;
 /// A packed version needs a record while it is moved, which takes as much memory as this many pointers.
 const PACKED_VERSION_COST: u64 = 12;
-/// On a full disk, a file is rewritten once one of this many parts is unreachable.
+/// On a full disk, a file is rewritten once more than `1 / FULL_DISK_PARTS` of it is unreachable.
 const FULL_DISK_PARTS: u64 = 8;
 
 fn files_of(state: &StateView) -> Option<&Arc<Files>> {
@@ -46,13 +47,14 @@ pub fn reclaimable_bytes(state: &StateView) -> u64 {
     (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes + lease_bytes(state))
 }
 
-/// The least that a cleanup frees on a full disk, however the unreachable values are spread over the files.
+/// The minimum that a cleanup frees on a full disk, however the unreachable values are spread over the files.
 pub fn sparse_bytes(state: &StateView) -> u64 {
     let data_bytes: u64 = state.mvcc.values.files().map(|(_, data_bytes)| data_bytes).sum();
     (data_bytes - data_bytes / FULL_DISK_PARTS).saturating_sub(state.kept.external_bytes)
 }
 
-/// An upper bound of the size of all versions and flushed leases on disk, with or without the values of stubs.
+/// An upper bound of the size of all versions and flushed leases on disk, with or without the values of
+/// stubs.
 pub fn encoded_bytes(state: &StateView, with_values: bool) -> u64 {
     lease_bytes(state) + if with_values { state.kept.bytes } else { state.kept.resident_bytes() }
 }
@@ -62,8 +64,8 @@ pub fn charged_bytes(state: &StateView) -> u64 {
     state.kept.bytes - state.mvcc.transient().bytes
 }
 
-/// The free space that the checkpoint after a delete can need: the live values of two write buffers, and a tombstone for
-/// every key. It is never more than deleting everything would free.
+/// The free space that the checkpoint after a delete can need: the live values of two write buffers, and a
+/// tombstone for every key. It is never more than deleting everything would free.
 pub fn reserve_bytes(state: &StateView, buffer_bytes: u64) -> u64 {
     (2 * buffer_bytes + state.kept.resident_bytes() / 2).min(state.kept.bytes)
 }
@@ -73,18 +75,18 @@ pub fn reserve_bytes(state: &StateView, buffer_bytes: u64) -> u64 {
 pub struct Urgency {
     /// The numbers of files with a corrupt value or footer.
     pub corrupt_files: BTreeSet<u64>,
-    /// Even a small gain is worth a rewrite.
+    /// Whether the disk is full, in which case even a small gain is worth a rewrite.
     pub is_disk_full: bool,
 }
 
-/// One run that replaces all runs of a state. Runs are replaced together, because a tombstone must outlive the
-/// versions that it hides.
+/// One run that replaces all runs of a state. Runs are replaced together, because a tombstone must outlive
+/// the versions that it hides.
 pub struct NewIndex {
     state: StateView,
     versions: KeptVersions,
     writer: RunWriter,
     recount: Recount,
-    /// The leases of the new run, unless they are those of the old runs.
+    /// The leases of the new run; `None` if they are the same as in the old runs.
     leases: Option<LeaseView>,
 }
 
@@ -100,7 +102,7 @@ impl NewIndex {
             || has_too_many(files.runs.len(), 8 * kept_bytes / file_bytes)
     }
 
-    /// Of a paged state without write buffers.
+    /// Starts a new index for a paged state without write buffers.
     pub fn begin(state: StateView) -> NewIndex {
         assert!(files_of(&state).is_some(), "a resident store has no index runs");
         let versions = state.mvcc.kept_versions();
@@ -133,7 +135,7 @@ impl NewIndex {
     /// The last bytes of the run, and the update to apply once it is durable.
     ///
     /// # Errors
-    /// The index has changed in memory, and must not replace the one on disk.
+    /// The index was corrupted in memory, and must not replace the one on disk.
     pub fn finish(self, id: FileId) -> Result<(Vec<u8>, FilesUpdate), MemoryDamage> {
         self.state.damage(&self.recount).map_or(Ok(()), Err)?;
         let files = files_of(&self.state).expect("checked by `begin`");
@@ -185,7 +187,8 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// `None` unless a third of the value bytes on disk are compacted, there are many small files, or it is urgent.
+    /// Starts a cleanup. Returns `None` unless a third of the value bytes on disk are compacted, there are
+    /// many small files, or `urgency` requires one.
     pub fn begin(state: StateView, file_bytes: u64, urgency: Urgency) -> Option<Cleanup> {
         let files = Arc::clone(files_of(&state)?);
         let data_bytes: u64 = files.values.iter().map(|file| file.data_bytes).sum();
@@ -226,8 +229,8 @@ impl Cleanup {
         None
     }
 
-    /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much as is copied,
-    /// or on a full disk a seventh.
+    /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much
+    /// as is copied, or on a full disk a seventh.
     fn choose(&self) -> Vec<Range<usize>> {
         let parts = if self.urgency.is_disk_full { FULL_DISK_PARTS } else { 3 };
         let is_sparse = |file: usize| {

@@ -7,7 +7,7 @@ use crate::ids::LeaseId;
 use crate::mvcc::{Version, for_each_entry, is_packable};
 use crate::snapshot::{RUN_MAGIC, Sections, SnapshotError, read_leases, section};
 
-/// It is too high while the runs still hold versions that a compaction has removed.
+/// A running estimate. It is too high while the runs still hold versions that a compaction has removed.
 #[derive(Debug)]
 pub struct BudgetEstimate {
     sections: Sections,
@@ -34,13 +34,13 @@ impl Sum {
 }
 
 impl BudgetEstimate {
-    /// For a checkpoint with this compacted revision.
+    /// Starts an estimate for a checkpoint with this compacted revision.
     pub fn new(compacted_revision: i64) -> BudgetEstimate {
         let sum = Sum { compacted_revision, ..Sum::default() };
         BudgetEstimate { sections: Sections::accepting(&[RUN_MAGIC]), sum }
     }
 
-    /// Takes the next bytes of a run.
+    /// Processes the next bytes of a run.
     ///
     /// # Errors
     /// The run is corrupt.
@@ -69,7 +69,7 @@ impl BudgetEstimate {
         })
     }
 
-    /// The following bytes are of another run.
+    /// Ends the current run. The next `push` starts another.
     pub fn end_run(&mut self) {
         self.sections = Sections::accepting(&[RUN_MAGIC]);
     }

@@ -1,8 +1,8 @@
-//! Turns the sealed write buffers of a state into the contents of a value file and an index run. The run also has the
-//! lease changes since the last flush.
+//! Turns the sealed write buffers of a state into the contents of a value file and an index run. The run also
+//! has the lease changes since the last flush.
 //!
-//! Puts that are already compacted are left out, so that a member with a full disk can flush once its keys are deleted.
-//! Tombstones are always written, because they hide versions in older runs.
+//! Puts that are already compacted are left out, so that a member with a full disk can flush once its keys
+//! are deleted. Tombstones are always written, because they hide versions in older runs.
 
 use super::chunk_bytes;
 use super::run::RunWriter;
@@ -21,9 +21,9 @@ pub struct Flush {
     next: Position,
     /// The sum of the hashes of the versions before `next`.
     hash: u128,
-    /// The size of their values.
+    /// The total size of those versions' values.
     values_bytes: u64,
-    /// All versions were returned, and their hashes match the buffers'.
+    /// Whether all versions were returned and their hashes match those of the buffers.
     is_verified: bool,
     leases: LeaseView,
     run: RunWriter,
@@ -37,12 +37,12 @@ pub struct Flush {
 pub struct FlushChunk {
     /// The index entries.
     pub records: Vec<RecordRef>,
-    /// The values of the stubs among them, back to back.
+    /// The concatenated values of the stubs in `records`.
     pub values: Vec<u8>,
 }
 
 impl Flush {
-    /// `None` if the state has no sealed buffer and few lease changes.
+    /// Starts a flush. Returns `None` if the state has no sealed buffer and few lease changes.
     pub fn begin(state: &StateView) -> Option<Flush> {
         let files = state.mvcc.values.files.clone()?;
         let lease_changes = state.leases.changes_since(&state.flushed_leases);
@@ -63,10 +63,11 @@ impl Flush {
         })
     }
 
-    /// `None` after the last.
+    /// Returns the next chunk, or `None` after the last.
     ///
     /// # Errors
-    /// A version has changed in memory. No manifest may name the files, because the WAL that holds it would be removed.
+    /// A version was corrupted in memory. No manifest may name the files, because the WAL that holds the
+    /// version would then be removed.
     pub fn next_chunk(&mut self) -> Result<Option<FlushChunk>, MemoryDamage> {
         let (mut chunk, mut size_bytes, from) = (FlushChunk::default(), 0, self.next);
         let mut values = Vec::new();

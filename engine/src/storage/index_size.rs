@@ -1,6 +1,7 @@
 //! Estimates the memory of everything in a state that grows with the number of keys and leases.
 //!
-//! The constants are measured sizes, including the unused parts of tree nodes and of the allocator's size classes.
+//! The constants are measured sizes, including the unused parts of tree nodes and of the allocator's size
+//! classes.
 
 use super::Limits;
 use crate::command::Command;
@@ -8,11 +9,11 @@ use crate::mvcc::Total;
 use crate::snapshot::Reader;
 use crate::state::State;
 
-/// What a version takes in addition to `RecordRef::resident_bytes`.
+/// The memory of a version in addition to `RecordRef::resident_bytes`.
 pub(super) const VERSION_BYTES: u64 = 56;
 /// A lease with its deadline. Only the leader has deadlines, but any member may become the leader.
 pub(super) const LEASE_BYTES: u64 = 320;
-/// A packed key, besides its key and an inline value.
+/// The memory of a packed key, excluding the key bytes and any inline value.
 const PACKED_KEY_BYTES: u64 = 45;
 /// Released programs rely on a delete being admitted as if packing saved at least this much of each key.
 const PACKING_SAVES_BYTES_MIN: u64 = 100;
@@ -21,8 +22,8 @@ const SMALL_DELETE_KEYS: u64 = 4096;
 
 /// The size of a paged state's index and leases, as it counts towards `Limits::index_bytes`.
 ///
-/// The tombstones of the compacted revision count half, and always leave a quarter of the limit, because only a compaction
-/// after another write removes them.
+/// The tombstones of the compacted revision count half, and always leave a quarter of the limit, because only
+/// a compaction after another write removes them.
 pub fn index_bytes(state: &State, limits: &Limits) -> u64 {
     index_bytes_at(state, limits, state.mvcc.compacted_revision())
 }
@@ -44,7 +45,7 @@ pub fn used_index_bytes(state: &State) -> u64 {
     full_index_bytes(state).saturating_sub(packing_saves_bytes(state))
 }
 
-/// The memory that the index of a snapshot will take, as far as it has been read.
+/// The estimated index memory for the part of a snapshot that has been read so far.
 pub fn received_index_bytes(reader: &Reader) -> u64 {
     let read = &reader.footprint;
     let packed_bytes = read.packed_bytes + read.packed * PACKED_KEY_BYTES;
@@ -72,7 +73,7 @@ pub(crate) fn index_exceeds(state: &State, limits: &Limits, revision: i64) -> bo
 
 /// Whether the budget has room for the tombstones of a command, and for the keys that it unpacks.
 pub(crate) fn deletion_fits(state: &State, command: &Command, limits: &Limits) -> bool {
-    // `charge` has provided for the end of a lease.
+    // `charge` already accounts for the deletes caused by a lease's expiry or revocation.
     !matches!(command, Command::DeleteRange(_) | Command::Txn(_))
         || is_small(state, limits)
         || state.deletions_max(command).min(state.mvcc.kept.versions) <= deletable_keys(state, limits)
@@ -98,15 +99,16 @@ fn packing_saves_bytes(state: &State) -> u64 {
     (resident_bytes + packed.keys * VERSION_BYTES).saturating_sub(packed.memory_bytes)
 }
 
-/// No charge and no delete can more than double the full size. This saves tree lookups in every turn and for every write.
+/// Whether the index is at most half its limit. No charge or delete can more than double the full size, so
+/// callers can then skip the tree lookups on every turn and write.
 pub(crate) fn is_small(state: &State, limits: &Limits) -> bool {
     full_index_bytes(state) <= limits.index_bytes / 2
 }
 
 /// The larger of two measures: the memory in use, and the records in proportion to their own limit.
 fn charge(state: &State, total: &Total, limits: &Limits) -> u64 {
-    // An expiry cannot be rejected, so a leased key pays for being unpacked and for its tombstone. Its attachment is about
-    // as large as either.
+    // An expiry cannot be rejected, so a leased key is charged up front for its unpacking and its tombstone.
+    // Its attachment is about as large as either.
     let leased_bytes = state.leases.attachments_bytes();
     let saved_bytes = packing_saves_bytes(state).saturating_sub(leased_bytes);
     let used_bytes = (with_versions(state, total) + leased_bytes).saturating_sub(saved_bytes);

@@ -12,25 +12,26 @@ pub struct Limits {
     pub buffer_bytes: u64,
     /// Above this `index_bytes`, the member raises NOSPACE.
     pub index_bytes: u64,
-    /// Records of this size also fill the index, which leaves room for the second index that a snapshot builds.
+    /// Records of this size also fill the index, which leaves room for the second index that a snapshot
+    /// builds.
     pub(super) records_bytes: u64,
     /// A large delete may grow the index to this size.
     pub(super) index_peak_bytes: u64,
-    /// The most that the server's value cache takes.
+    /// The maximum size of the server's value cache.
     pub cache_bytes: u64,
-    /// The Raft log in memory. Older entries are read from the WAL.
+    /// The size of the in-memory Raft log. Older entries are read from the WAL.
     pub log_bytes: u64,
     /// The whole budget.
     pub memory_bytes: u64,
     /// The disk reserve was sized for buffers of this size when the member started.
     buffer_bytes_max: u64,
-    /// What a queue of work may always hold, however full the index is.
+    /// The memory that a work queue may always use, however full the index is.
     #[doc(hidden)]
     pub queue_bytes: u64,
-    /// The least capacity of the account for requests and responses.
+    /// The minimum capacity of the account for requests and responses.
     #[doc(hidden)]
     pub account_bytes_min: u64,
-    /// What the requests that wait, or one read, may always take.
+    /// The memory that waiting requests, or a single read, may always use.
     #[doc(hidden)]
     pub guaranteed_bytes: u64,
 }
@@ -39,28 +40,30 @@ pub struct Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parts {
-    /// For requests, and again for what reads sort or compare.
+    /// The limit for requests and, separately, for the data that reads sort or compare.
     pub work_bytes: u64,
-    /// For values while they are read from disk.
+    /// The limit for values that are being read from disk.
     pub loads_bytes: u64,
-    /// For values that wait for their clients.
+    /// The limit for values that are waiting to be sent to clients.
     pub responses_bytes: u64,
-    /// For memory that is taken without a reservation, together with that of reads.
+    /// The limit for unreserved memory and the memory of reads, combined.
     pub unreserved_bytes: u64,
 }
 
-/// What one consumer may take of memory that it shares.
+/// The largest share of a shared pool that one consumer may use.
 fn most_of(size_bytes: u64) -> u64 {
     size_bytes / 4 * 3
 }
 
 impl Limits {
-    /// The messages from peers that wait for the main loop, and again the pieces of snapshots. It must hold the largest frame.
+    /// The limit for peer messages queued for the main loop and, separately, for snapshot chunks. It must fit
+    /// the largest frame.
     #[doc(hidden)]
     pub const PEER_QUEUE_BYTES: usize = 64 * MIB as usize;
 
-    /// Divides a member's memory. Released programs rely on half of it for records. The index is full earlier only if it would
-    /// take the cache's share, the last fifth, or the 64 MiB of the program, its connections and the allocator.
+    /// Divides a member's memory budget. Released programs rely on half of it being available for records.
+    /// The index is full earlier only if it would use the cache's share, the last fifth, or the 64 MiB
+    /// reserved for the program, its connections and the allocator.
     pub fn of_budget(memory_bytes: u64) -> Limits {
         Limits::with_buffers_up_to(memory_bytes, u64::MAX)
     }
@@ -86,38 +89,40 @@ impl Limits {
         }
     }
 
-    /// The limits of a running member whose budget has changed. Its buffers and its log do not outgrow their first sizes.
+    /// The limits of a running member whose budget has changed. Its buffers and log never grow beyond their
+    /// initial sizes.
     #[must_use]
     pub fn resized(self, memory_bytes: u64) -> Limits {
         let buffer_bytes_max = self.buffer_bytes_max;
         Limits { buffer_bytes_max, ..Limits::with_buffers_up_to(memory_bytes, buffer_bytes_max) }
     }
 
-    /// The memory that the program and an index of this size leave for everything else. A full member must still serve
-    /// the requests that free it, so it is at least a sixteenth of the budget.
+    /// The memory that the program and an index of this size leave for everything else. A full member must
+    /// still serve the requests that free it, so it is at least a sixteenth of the budget.
     pub fn spare_bytes(&self, index_bytes: u64) -> u64 {
         self.index_peak_bytes.saturating_sub(index_bytes).max(self.queue_bytes)
     }
 
-    /// What write buffers may take while a full disk keeps them from being flushed.
+    /// The memory that write buffers may use while a full disk prevents flushing.
     pub(crate) fn unflushed_bytes_max(&self, index_bytes: u64) -> u64 {
         most_of(self.spare_bytes(index_bytes))
     }
 
-    /// The capacity of the account. Raft and the write buffers come first, and never wait for it.
+    /// The capacity of the account. Raft and the write buffers have priority, and never wait for it.
     #[doc(hidden)]
     pub fn account_bytes(&self, index_bytes: u64, buffered_bytes: u64) -> u64 {
         let log_bytes = self.log_bytes + buffered_bytes.max(2 * self.buffer_bytes);
         self.spare_bytes(index_bytes).saturating_sub(log_bytes).max(self.account_bytes_min)
     }
 
-    /// The most values that one read may hold at once. Released programs rely on the guaranteed part, up to 2 GiB.
+    /// The maximum size of the values that one read may hold at once. Released programs rely on the
+    /// guaranteed part, up to 2 GiB.
     #[doc(hidden)]
     pub fn read_bytes_max(&self, account_bytes: u64) -> u64 {
         most_of(account_bytes).max(self.guaranteed_bytes.min(2 * GIB))
     }
 
-    /// What one HTTP/2 response may queue for its socket. There can be thousands.
+    /// The bytes that one HTTP/2 response may queue for its socket. There can be thousands of responses.
     #[doc(hidden)]
     pub fn send_buffer_bytes(&self) -> u64 {
         if self.memory_bytes < GIB { 16 * KIB } else { 64 * KIB }
@@ -131,7 +136,7 @@ impl Default for Limits {
 }
 
 impl Parts {
-    /// Divides at most 3 GiB. More would only make the queues behind the account longer.
+    /// Divides at most 3 GiB. More would only lengthen the downstream queues.
     pub fn of(account_bytes: u64) -> Parts {
         let shared_bytes = account_bytes.min(3 * GIB);
         Parts {
@@ -142,7 +147,7 @@ impl Parts {
         }
     }
 
-    /// What a part keeps for the reservations that overtake others.
+    /// The share of a part that is set aside for reservations that bypass the queue.
     pub fn overtaking_bytes(part_bytes: u64) -> u64 {
         part_bytes / 4
     }
@@ -153,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_index_the_log_the_buffers_and_the_account_fit_together() {
+    fn index_log_buffers_and_account_fit_in_budget() {
         for memory_bytes in (0..10).flat_map(|doublings| [128, 192].map(|size| (size * MIB) << doublings)) {
             let limits = Limits::of_budget(memory_bytes);
             let held_bytes = |index_bytes| {
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_budget_gives_the_limits_of_a_start_unless_buffers_would_grow() {
+    fn resized_limits_match_new_limits_but_buffers_never_grow() {
         let (large, small) = (Limits::of_budget(4 * GIB), Limits::of_budget(256 * MIB));
         assert_eq!(Limits { buffer_bytes_max: small.buffer_bytes, ..large.resized(256 * MIB) }, small);
         assert_eq!(large.resized(256 * MIB).resized(4 * GIB), large);

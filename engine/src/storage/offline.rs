@@ -5,7 +5,7 @@ use crate::mvcc::Missing;
 use crate::raft::LogEntry;
 use crate::state::State;
 
-/// An entry that cannot be decoded has none. The error is reported when it is applied.
+/// Returns no proposals for an entry that cannot be decoded. The error is reported when it is applied.
 fn proposals(entry: &LogEntry) -> Vec<Proposal> {
     decode_entry(entry.data.clone()).unwrap_or_default()
 }
@@ -16,7 +16,7 @@ pub fn missing_for_entry(state: &State, entry: &LogEntry) -> Option<Missing> {
     if !proposals.iter().any(|proposal| state.may_miss_values(&proposal.command)) {
         return None;
     }
-    // What a command needs depends on the commands before it.
+    // The values that a command needs depend on the commands before it.
     let mut trial = state.clone();
     trial.begin_entry(entry.index, entry.term, None);
     (0..proposals.len()).find_map(|at| {

@@ -1,7 +1,8 @@
 //! The layout of a parity file, which restores up to 64 KiB of adjacent pages in each stripe of an index run.
 //!
-//! Members have different runs, and a member needs all of its own to know which keys it has. So if each member lost one
-//! page, none could help another. A parity file is optional, and the run's own checksums verify what it restores.
+//! Members have different runs, and a member needs all of its own to know which keys it has. So if each
+//! member lost one page, none could help another. A parity file is optional, and the run's own checksums
+//! verify what it restores.
 
 use crate::codec::Encode;
 use bytes::Buf;
@@ -13,7 +14,7 @@ const PAGE_BYTES: usize = 4096;
 /// The pages of a column share one page of parity.
 const COLUMN_PAGES: usize = 16;
 
-/// The pages of a stripe go to its columns in turn, so adjacent ones have different parity.
+/// Assigns the pages of a stripe to columns round-robin, so that adjacent pages have different parity pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     columns: usize,
@@ -24,12 +25,12 @@ const CURRENT: Layout = Layout { columns: 16 };
 /// Encodes the records that follow `HEADER`.
 #[derive(Debug, Default)]
 pub struct ParityWriter {
-    /// Less than a stripe.
+    /// The bytes of an incomplete stripe.
     pending: Vec<u8>,
 }
 
 impl ParityWriter {
-    /// Takes the run's next bytes, and returns those of the parity file.
+    /// Consumes the run's next bytes, and returns the next bytes of the parity file.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.pending.extend_from_slice(bytes);
         let stripe_bytes = CURRENT.stripe_bytes();
@@ -47,7 +48,7 @@ fn xor(sum: &mut [u8], page: &[u8]) {
 }
 
 impl Layout {
-    /// Of the file that begins with this header. `None` for another version.
+    /// Returns the layout of the file with this header, or `None` for an unknown version.
     pub fn of(header: &[u8]) -> Option<Layout> {
         [(HEADER_1, Layout { columns: 1 }), (HEADER, CURRENT)]
             .into_iter()
@@ -76,13 +77,14 @@ impl Layout {
         out
     }
 
-    /// The offset and the greatest length of the record for the stripe at this offset of the run.
+    /// The offset and the maximum length of the record for the stripe at this offset of the run.
     pub fn locate(self, run_offset: u64) -> (u64, usize) {
         let record_bytes = 4 + 4 * self.stripe_bytes() / PAGE_BYTES + self.row_bytes();
         (HEADER.len() as u64 + run_offset / self.stripe_bytes() as u64 * record_bytes as u64, record_bytes)
     }
 
-    /// The original stripe. `None` if no page differs from it, or more than one of a column does, or the record is corrupt.
+    /// Returns the repaired stripe. `None` if no page is corrupt, a column has more than one corrupt page, or
+    /// the record is corrupt.
     pub fn restore(self, stripe: &[u8], mut record: &[u8]) -> Option<Vec<u8>> {
         let length =
             Some(record.try_get_u32_le().ok()? as usize).filter(|length| *length <= self.stripe_bytes())?;
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn one_page_of_each_column_is_restored_and_nothing_is_invented() {
+    fn restores_one_page_per_column_and_never_returns_wrong_data() {
         for seed in 0..200 {
             let (mut random, layout) =
                 (Random::new(seed), [Layout { columns: 1 }, CURRENT][seed as usize % 2]);

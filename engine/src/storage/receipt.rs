@@ -1,7 +1,8 @@
-//! A receipt lists the versions in a value file of an unfinished snapshot, so that a later transfer can omit their values.
+//! A receipt lists the versions in a value file of an unfinished snapshot, so that a later transfer can omit
+//! their values.
 //!
-//! Versions are identified by position and hash, which are the same on every member. The later snapshot may therefore be
-//! newer, and come from another leader.
+//! Versions are identified by position and hash, which are the same on every member. The later snapshot may
+//! therefore be newer, and come from another leader.
 
 use crate::codec::{Decoder, Encode};
 use crate::mvcc::{Received, ReceivedValue, RecordRef, ValueFile};
@@ -13,7 +14,7 @@ const VERSION: u32 = 1;
 /// The receipt of one value file.
 #[derive(Debug, Default)]
 pub struct Receipt {
-    /// With addresses from the start of the file.
+    /// Addresses are relative to the start of the file.
     values: Vec<ReceivedValue>,
     data_bytes: u64,
 }
@@ -34,7 +35,7 @@ impl Receipt {
         self.data_bytes
     }
 
-    /// For the value file of this number.
+    /// Encodes the receipt for the value file with this number.
     pub fn encode(&self, number: u64) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.put_u32_field(VERSION);
@@ -50,7 +51,8 @@ impl Receipt {
         out
     }
 
-    /// `None` if it is incomplete, corrupt, or another file's. Its values are then sent again.
+    /// Decodes a receipt. Returns `None` if it is incomplete, corrupt or for another file; its values are
+    /// then resent.
     pub fn decode(number: u64, bytes: Bytes) -> Option<Receipt> {
         let (body, checksum) = bytes.split_last_chunk()?;
         let mut from = Decoder::new(bytes.slice_ref(body));
@@ -69,7 +71,8 @@ impl Receipt {
         Some(receipt)
     }
 
-    /// Adds the file's values to those received so far. False unless its addresses follow theirs without a gap.
+    /// Adds the file's values to those received so far. Returns false unless its addresses follow theirs
+    /// without a gap.
     #[must_use]
     pub fn add_to(self, received: &mut Received, file: &ValueFile) -> bool {
         let span = file.span();

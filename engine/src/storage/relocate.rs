@@ -1,18 +1,20 @@
-//! Rebuilds the layout of a value file whose footer is lost, by finding its values with the checksums in their stubs.
+//! Rebuilds the layout of a value file whose footer is lost, by finding its values with the checksums in
+//! their stubs.
 //!
-//! A file holds its values in address order, and each follows the previous one unless compacted values lie between them. A
-//! rolling CRC finds the next kept value behind such a gap, and the stub's hash confirms it.
+//! A file holds its values in address order, and each follows the previous one unless compacted values lie
+//! between them. A rolling CRC finds the next kept value behind such a gap, and the stub's hash confirms it.
 
 use crate::mvcc::{AddressPass, Extent, FileChanges, FileId, RecordRef, ValueFile};
 use crate::state::{FilesUpdate, State};
 use crc32c::{crc32c, crc32c_append};
 use std::sync::Arc;
 
-/// A value that is corrupt too costs a search to the end of the file. Searching ends after this many times its size.
+/// Each corrupt value costs a search to the end of the file, so the total bytes searched are limited to this
+/// multiple of the file's size.
 const SEARCHED_FILES_MAX: usize = 64;
 
-/// Replaces the guessed layout of a file, given its values. `guessed` are the files whose layout is still a guess, which must be
-/// relocated in address order. Returns how many kept values it has found.
+/// Replaces the guessed layout of a file, given its values. `guessed` are the files whose layout is still a
+/// guess, which must be relocated in address order. Returns how many kept values it has found.
 pub fn relocate(state: &mut State, number: u64, data: &[u8], guessed: &[u64]) -> usize {
     let (view, files) = (state.mvcc.current(), state.values().files.as_ref().expect("the state is paged"));
     let at = files.values.iter().position(|file| file.number() == number).expect("the manifest names it");
@@ -28,7 +30,8 @@ pub fn relocate(state: &mut State, number: u64, data: &[u8], guessed: &[u64]) ->
         stubs.iter().for_each(|stub| search.find(stub));
     }
     let (found, file) = (search.found, search.finish(&files.values[at]));
-    // The later guesses may overlap the new layout, so they are emptied until it is their turn.
+    // The guessed layouts of later files may overlap the new layout, so empty them until those files are
+    // relocated.
     let later = files.values[at + 1..].iter().take_while(|file| guessed.contains(&file.number()));
     let emptied = later.map(|later| empty(later.id.clone(), later.data_bytes, file.span().end));
     let mut values: Vec<Arc<ValueFile>> = emptied.map(Arc::new).collect();
@@ -47,11 +50,11 @@ fn empty(id: FileId, data_bytes: u64, address: u64) -> ValueFile {
 
 struct Search<'a> {
     data: &'a [u8],
-    /// The first is empty, and claims the addresses from the end of the previous file on.
+    /// The first extent is empty, and starts at the end address of the previous file.
     extents: Vec<Extent>,
     /// The end of the last value that was found.
     end: Extent,
-    /// Of the values since then.
+    /// The size of the values skipped since `end`.
     skipped_bytes: u64,
     searchable_bytes: usize,
     found: usize,
@@ -100,7 +103,8 @@ impl<'a> Search<'a> {
 /// The offsets of all runs of `length` bytes that have this CRC-32C.
 fn offsets_with_crc(data: &[u8], length: usize, crc: u32) -> impl Iterator<Item = usize> {
     let zeros = vec![0; length.min(data.len())];
-    // Without its initial and final inversion, a CRC is linear, so a byte's effect is the sum of its bits' effects.
+    // Without its initial and final inversion, a CRC is linear, so a byte's effect is the sum of its bits'
+    // effects.
     let effects = |zeros: &[u8]| {
         let bits: [u32; 8] = std::array::from_fn(|bit| !crc32c_append(crc32c_append(!0, &[1 << bit]), zeros));
         let of_byte =
@@ -127,7 +131,7 @@ mod tests {
     use crate::mvcc::RecordHeader;
     use crate::random::Random;
 
-    /// A file from which some values were removed, in which others are compacted, and a few are corrupt.
+    /// The file has values that were removed, values that are compacted, and a few corrupt ones.
     #[test]
     fn every_intact_value_is_found() {
         for seed in 0..300 {

@@ -1,4 +1,5 @@
-//! The layout of an index run: lease changes and sorted index entries, in the checksummed sections that snapshots use.
+//! The layout of an index run: lease changes and sorted index entries, in the checksummed sections that
+//! snapshots use.
 
 use super::run_v1;
 use crate::codec::{Decoder, Encode};
@@ -11,13 +12,14 @@ use crate::snapshot::{
 use bytes::{Buf, Bytes};
 use std::vec::IntoIter;
 
-/// No run is so large, and sums below it cannot overflow.
+/// No real run is this large, and sums of smaller weights cannot overflow.
 const WEIGHT_LIMIT: u64 = 1 << 44;
 
 /// The last section's payload and checksum.
 pub const RUN_END_BYTES: usize = 20;
 
-/// Whether these last bytes of a file end the run with this number, in either version. It does not verify the checksum.
+/// Whether these last bytes of a file end the run with this number, in either version. It does not verify the
+/// checksum.
 pub fn is_run_end(bytes: &[u8], number: u64) -> bool {
     [0, 8].into_iter().any(|at| bytes.get(at..at + 8) == Some(&number.to_le_bytes()))
 }
@@ -94,7 +96,8 @@ impl RunWriter {
     }
 }
 
-/// Reads a run of either version that is pushed in chunks of any size. Sorted entries are validated when they are merged.
+/// Reads a run of either version that is pushed in chunks of any size. Sorted entries are validated when they
+/// are merged.
 #[derive(Debug)]
 pub struct RunReader {
     run: IndexRun,
@@ -105,18 +108,18 @@ pub struct RunReader {
 }
 
 impl RunReader {
-    /// For the file of this ID.
+    /// Creates a reader for the file with this ID.
     pub fn new(id: FileId) -> RunReader {
         let (run, sections) = (IndexRun { id, weight_bytes: 0 }, Sections::accepting(&[RUN_MAGIC]));
         RunReader { run, sections, lease_changes: Vec::new(), sorted: Vec::new(), entries: Merge::default() }
     }
 
     /// # Errors
-    /// The run is corrupt, or is another file's.
+    /// The run is corrupt, or belongs to another file.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.sections.push(bytes, |kind, mut payload| {
             match kind {
-                // A copy, so that it is freed as soon as it is merged.
+                // Copy the section, so that it is freed as soon as it is merged.
                 section::SORTED_ENTRIES => self.sorted.push(Bytes::copy_from_slice(&payload)),
                 section::LEASES => read_leases(Decoder::new(payload), &mut self.lease_changes)
                     .map_err(|error| error.to_string())?,
@@ -144,7 +147,8 @@ impl RunReader {
         })
     }
 
-    /// Passes the contents to the reader of a manifest, which needs its runs in the order in which it names them.
+    /// Passes the contents to the reader of a manifest, which needs its runs in the order in which it names
+    /// them.
     ///
     /// # Errors
     /// The run is truncated.
@@ -155,8 +159,8 @@ impl RunReader {
         Ok(self.run)
     }
 
-    /// Passes on the sections that could be read, in the same order. Returns whether those were all, which also requires
-    /// that every `push` has succeeded.
+    /// Like `finish`, but passes the readable sections to `reindex`. Returns whether the run is intact, which
+    /// also requires that every `push` succeeded.
     pub fn salvage(mut self, reindex: &mut Reindex, was_pushed: bool) -> bool {
         let is_intact = was_pushed && self.sections.finish().is_ok();
         self.entries.push_sorted(self.sorted);

@@ -1,4 +1,4 @@
-//! The entries of an index run of version 1, which directory format 2 has. They are unsorted and hold whole keys.
+//! The entries of version 1 index runs, used by directory format 2. They are unsorted and hold whole keys.
 
 use crate::codec::Encode;
 use crate::ids::LeaseId;

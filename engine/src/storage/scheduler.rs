@@ -2,14 +2,15 @@
 //!
 //! Invariants:
 //!
-//! 1. At most one cleanup runs, because each must start from a view that includes the results of the previous one.
+//! 1. At most one cleanup runs, because each must start from a view that includes the results of the previous
+//!    one.
 //! 2. At most one collection runs.
-//! 3. A cleanup that changed files is followed by a checkpoint. Until then a manifest names the old files, so they
-//!    cannot be deleted.
+//! 3. A cleanup that changed files is followed by a checkpoint. Until then a manifest names the old files, so
+//!    they cannot be deleted.
 
 use crate::time::Time;
 
-/// Between two collections.
+/// The minimum interval between two collections.
 const COLLECT_INTERVAL_MS: u64 = 1000;
 
 /// What a cleanup does after its checkpoint.
@@ -26,7 +27,7 @@ enum Cleaning {
     #[default]
     Idle,
     Running,
-    /// It has changed files, or a checkpoint went by that may have needed a cleanup of its own.
+    /// A checkpoint must follow, because this cleanup changed files or blocked another checkpoint's cleanup.
     RunningThenCheckpoint,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Scheduler {
     is_index_corrupt: bool,
     is_collecting: bool,
     collect_at: Time,
-    /// The unused files that the last collection examined, unless a manifest has been written since.
+    /// The unused files that the last collection examined. Cleared when a manifest is written.
     examined: Vec<u64>,
 }
 
@@ -67,12 +68,13 @@ impl Scheduler {
         std::mem::take(&mut self.cleaning) == Cleaning::RunningThenCheckpoint
     }
 
-    /// The next cleanup rewrites the index.
+    /// Makes the next cleanup rewrite the index.
     pub(crate) fn index_is_corrupt(&mut self) {
         self.is_index_corrupt = true;
     }
 
-    /// Returns the files to collect, if a collection is due and could have a different result from the last one.
+    /// Returns the files to collect, if a collection is due and could have a different result from the last
+    /// one.
     pub(crate) fn begin_collection(&mut self, now: Time, unused: Vec<u64>) -> Option<Vec<u64>> {
         if self.is_collecting || now < self.collect_at || unused.is_empty() || unused == self.examined {
             return None;
@@ -83,7 +85,8 @@ impl Scheduler {
         Some(unused)
     }
 
-    /// `named` are the files that were kept. Returns whether a checkpoint is needed to replace their manifest.
+    /// `named` are the files that were kept. Returns whether a checkpoint is needed to replace their
+    /// manifest.
     #[must_use]
     pub(crate) fn end_collection(&mut self, named: &[u64]) -> bool {
         assert!(self.is_collecting, "a collection ended that had not begun");
@@ -97,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_follows_a_cleanup_that_changed_files_or_blocked_another() {
+    fn checkpoint_follows_cleanup_that_changed_files_or_blocked_another() {
         let mut scheduler = Scheduler::default();
         assert_eq!(scheduler.begin_cleanup(), Some(CleanupPlan::SparseFiles));
         assert!(!scheduler.end_cleanup());
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corrupt_index_is_rewritten_once_by_the_next_cleanup_that_begins() {
+    fn corrupt_index_is_rewritten_once_by_next_cleanup() {
         let mut scheduler = Scheduler::default();
         assert!(scheduler.begin_cleanup().is_some());
         scheduler.index_is_corrupt();
@@ -124,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_files_are_collected_again_only_after_a_checkpoint() {
+    fn same_files_are_collected_again_only_after_checkpoint() {
         let (mut scheduler, at) = (Scheduler::default(), Time::from_ms);
         assert_eq!(scheduler.begin_collection(at(0), vec![]), None);
         assert_eq!(scheduler.begin_collection(at(0), vec![3]), Some(vec![3]));

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 const FILE_BYTES: u64 = 1000;
 
-/// The operations of these tests.
+/// Test helpers.
 impl MemoryFiles {
     fn page(&mut self, resident: &State) -> State {
         self.import(&write_snapshot(meta_of(resident), resident.view())).unwrap().1
@@ -112,7 +112,7 @@ fn key(random: &mut Random) -> Bytes {
     vec![b'a' + random.below(12) as u8].into()
 }
 
-/// Of few distinct lengths and contents, so that compares often tie.
+/// Uses few distinct lengths and contents, so that compares often tie.
 fn value(random: &mut Random) -> Bytes {
     let mut value = vec![b'x'; [0, 5, 40, 40, 41, 300][random.below(6) as usize]];
     value.last_mut().into_iter().for_each(|last| *last += random.below(2) as u8);
@@ -184,10 +184,10 @@ fn command(random: &mut Random, revision: i64) -> Command {
 }
 
 #[test]
-fn a_paged_state_behaves_like_a_resident_one() {
+fn paged_state_matches_resident_state() {
     for seed in 0..150 {
         let outcome = std::panic::catch_unwind(|| compare_states(seed));
-        assert!(outcome.is_ok(), "seed {seed} failed; replay: cargo test -p detcd-engine a_paged_state");
+        assert!(outcome.is_ok(), "seed {seed} failed; replay: cargo test -p detcd-engine paged_state_matches");
     }
 }
 
@@ -237,9 +237,9 @@ fn random_history(random: &mut Random, disk: &mut MemoryFiles) -> (State, Vec<St
 }
 
 #[test]
-fn the_hashes_of_a_past_revision_are_those_that_the_store_had_then() {
+fn hashes_at_past_revision_match_earlier_state() {
     for seed in 0..100 {
-        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine the_hashes_of_a_past");
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine hashes_at_past_revision");
         let (state, past) = random_history(&mut Random::new(seed), &mut MemoryFiles::default());
         for State { mvcc: mut then, .. } in past {
             let mut hash_at = |compacted: i64| {
@@ -254,11 +254,11 @@ fn the_hashes_of_a_past_revision_are_those_that_the_store_had_then() {
 }
 
 #[test]
-fn a_rebuilt_index_lacks_only_the_revisions_that_it_reports() {
+fn rebuilt_index_lacks_only_reported_revisions() {
     let live = |state: &State| Vec::from_iter(state.mvcc.current().live(&KeyRange::From(Bytes::new())));
     let mut outcomes = [0; 3];
     for seed in 0..1500 {
-        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine a_rebuilt_index");
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine rebuilt_index_lacks");
         let (mut random, mut disk) = (Random::new(seed), MemoryFiles::default());
         let (state, past) = random_history(&mut random, &mut disk);
         let backup = past.get(random.below(2 * past.len() as u64) as usize).unwrap_or(&state);
@@ -294,7 +294,7 @@ fn a_rebuilt_index_lacks_only_the_revisions_that_it_reports() {
 }
 
 #[test]
-fn the_budget_estimate_counts_every_change_of_a_revision() {
+fn budget_estimate_counts_every_change_in_revision() {
     let (mut disk, mut random) = (MemoryFiles::default(), Random::new(1));
     let mut state = disk.page(&first_state(1).1);
     let success = (0..50_000u32).map(|number| {
@@ -373,7 +373,7 @@ fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
 }
 
 #[test]
-fn a_checkpoint_writes_only_the_leases_that_changed() {
+fn checkpoint_writes_only_changed_leases() {
     let mut disk = MemoryFiles::default();
     let mut state = disk.page(&first_state(1).1);
     for id in 1..=10_000 {
@@ -410,7 +410,8 @@ fn with_values(disk: &mut MemoryFiles, contents: std::ops::Range<u8>) -> State {
     state
 }
 
-/// Transfers a state to a receiver that has the first ten values of `earlier`. Returns the value bytes that it stores.
+/// Transfers a state to a receiver that has the first ten values of `earlier`. Returns the value bytes that
+/// it stores.
 fn resume(earlier: &State, later: &State, omits_values: bool) -> Result<usize, SnapshotError> {
     let (mut receipt, mut file) = (Receipt::default(), ValueFileWriter::new(FileId::new(7)));
     for stub in earlier.mvcc.history_from(0).take(10) {
@@ -437,7 +438,7 @@ fn resume(earlier: &State, later: &State, omits_values: bool) -> Result<usize, S
 }
 
 #[test]
-fn a_resumed_transfer_reuses_only_identical_versions() {
+fn resumed_transfer_reuses_only_identical_versions() {
     let mut disk = MemoryFiles::default();
     let (earlier, mut later) = (with_values(&mut disk, 0..12), with_values(&mut disk, 0..15));
     later.mvcc.write().delete_range(&KeyRange::One(vec![2].into()));
@@ -449,7 +450,7 @@ fn a_resumed_transfer_reuses_only_identical_versions() {
 }
 
 #[test]
-fn a_truncated_corrupt_or_foreign_receipt_is_rejected() {
+fn truncated_corrupt_or_foreign_receipt_is_rejected() {
     let mut receipt = Receipt::default();
     with_values(&mut MemoryFiles::default(), 0..3).mvcc.history_from(0).for_each(|stub| receipt.push(stub));
     let bytes = receipt.encode(7);

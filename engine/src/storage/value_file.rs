@@ -1,4 +1,4 @@
-//! The layout of a value file: values back to back, then a footer that maps addresses to offsets.
+//! The layout of a value file: concatenated values, then a footer that maps addresses to offsets.
 //!
 //! Values have no checksums here. Each is verified against the hash in its stub when it is read.
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 const MAGIC: [u8; 8] = *b"DETCDVAL";
 const VERSION: u32 = 1;
-/// No member writes so many bytes, and sums below it cannot overflow.
+/// No member writes this many bytes, and sums of smaller values cannot overflow.
 const ADDRESS_LIMIT: u64 = 1 << 62;
 
 /// Tracks the values that are appended to a file, and encodes its footer.
@@ -16,7 +16,7 @@ const ADDRESS_LIMIT: u64 = 1 << 62;
 pub struct ValueFileWriter(ValueFile);
 
 impl ValueFileWriter {
-    /// An empty file.
+    /// Creates a writer for an empty file.
     pub fn new(id: FileId) -> ValueFileWriter {
         ValueFileWriter(ValueFile { id, extents: Vec::new(), data_bytes: 0 })
     }
@@ -57,14 +57,15 @@ impl ValueFileWriter {
 }
 
 impl ValueFile {
-    /// A layout for a file whose footer is lost, until `relocate` replaces it: its values follow those of the file before it.
-    /// A wrong guess only makes values unreadable, because each is verified against its hash.
+    /// Guesses the layout of a file whose footer is lost, assuming that its values follow those of the
+    /// previous file. `relocate` later replaces the guess. A wrong guess only makes values unreadable,
+    /// because each is verified against its hash.
     pub fn guess(id: FileId, data_bytes: u64, previous: Option<&ValueFile>) -> ValueFile {
         let address = previous.map_or(0, |previous| previous.span().end);
         ValueFile { id, extents: vec![Extent { address, offset: 0 }], data_bytes }
     }
 
-    /// Decodes what follows the `data_bytes` bytes of values.
+    /// Decodes the footer that follows `data_bytes` bytes of values.
     ///
     /// # Errors
     /// The footer is corrupt or belongs to another file.

@@ -1,4 +1,5 @@
-//! How a write may use the stored value of a key. This decides what becomes of the write if that value is lost.
+//! Classifies how a write may use a key's stored value, which determines how the write is handled if that
+//! value is lost.
 
 use crate::command::{Command, decode_entry};
 use crate::raft::LogEntry;
@@ -10,11 +11,11 @@ use bytes::Bytes;
 /// One use, on either branch of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueUse {
-    /// It is compared with this for equality, which its hash can decide.
+    /// The value is compared with these bytes for equality, which its hash can decide.
     Equality(Bytes),
-    /// It is kept by a put, or compared by order.
+    /// The value is kept by a put, or used in an ordering comparison.
     Content,
-    /// It is returned to the client, and does not affect the state.
+    /// The value is returned to the client, and does not affect the state.
     Returned,
 }
 

@@ -1,7 +1,8 @@
-//! Builds the state of a manifest whose index runs are not all readable, from those that are and from a backup.
+//! Rebuilds the state of a manifest with unreadable index runs, from the readable runs and a backup.
 //!
-//! Each run holds the changes of a range of revisions. A backup that reaches into the range of the damaged runs decides which
-//! versions exist up to its own revision, because a lost run may have held the deletion of a key that an older run still has.
+//! Each run holds the changes of a range of revisions. A backup that reaches into the range of the damaged
+//! runs decides which versions exist up to its own revision, because a lost run may have held the deletion of
+//! a key that an older run still has.
 
 use super::{Reader, apply_lease_changes};
 use crate::command::{Command, decode_entry};
@@ -15,10 +16,10 @@ use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// For a lease of which only its keys are known.
+/// The TTL for a lease that is known only from its keys.
 const UNKNOWN_TTL_SECS: i64 = 60;
 
-/// What could be read of a manifest's runs, oldest first.
+/// The readable contents of a manifest's runs, oldest first.
 #[derive(Debug, Default)]
 pub struct Reindex {
     runs: Vec<Run>,
@@ -35,11 +36,12 @@ struct Run {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fidelity {
-    /// It has the manifest's hash.
+    /// The state hash matches the manifest's.
     Verified,
-    /// No change of a key is missing, but the hash cannot confirm that, because the leases or the compacted revision differ.
+    /// No key change is missing, but the hash cannot confirm that, because the leases or the compacted
+    /// revision differ.
     Unverified,
-    /// Changes of these revisions may be missing.
+    /// Changes in these revisions may be missing.
     Gap(RangeInclusive<i64>),
 }
 
@@ -48,11 +50,11 @@ impl Reindex {
         self.runs.push(Run { entries, lease_changes, is_intact });
     }
 
-    /// The state has no index runs, and the values that came from `backup` are in none of its files. The backup may not be
-    /// compacted beyond the manifest's revision.
+    /// Builds the state. It has no index runs, and the values taken from `backup` are in none of its files. A
+    /// backup that is compacted beyond the manifest's revision is ignored.
     ///
     /// # Errors
-    /// The manifest is corrupt, or the backup is of another history.
+    /// The manifest is corrupt, or the backup is from a different history.
     pub fn finish(
         self,
         mut manifest: Reader,
@@ -76,7 +78,7 @@ impl Reindex {
         let (gap, compacted) = (first.max(backed_up + 1)..=last, header.compacted_revision);
         header.compacted_revision = match gap.is_empty() {
             true => compacted.max(keys.map_or(-1, |backup| backup.mvcc.compacted_revision())),
-            // A history with a hole is not valid.
+            // A history with a gap is invalid, so compact all of it.
             false => revision,
         };
         let is_comparable = header.lease_grants == 0 && header.compacted_revision == compacted;
@@ -121,7 +123,8 @@ impl Reindex {
         Ok(first..=last)
     }
 
-    /// The backup's versions up to `backed_up`, with their addresses moved to `address`, and the later ones of the runs.
+    /// Merges the backup's versions up to `backed_up`, with their addresses offset by `address`, and the
+    /// runs' later versions.
     fn versions(&self, backup: Option<&State>, backed_up: i64, address: u64) -> Result<Merge, String> {
         let (mut merged, mut conflict) = (Merge::default(), None);
         for run in &self.runs {
@@ -150,13 +153,13 @@ impl Reindex {
         Ok(merged)
     }
 
-    /// A lease whose end is not known comes back without keys, and expires.
+    /// Collects the leases. One whose revocation was lost is restored without keys, and later expires.
     fn leases(
         &self,
         backup: Option<&State>,
         has_ended: impl Fn(LeaseId) -> bool,
     ) -> BTreeMap<LeaseId, Lease> {
-        // A backup does not number its grants.
+        // A backup has no grant numbers.
         let theirs = backup.into_iter().flat_map(|backup| backup.leases.iter());
         let mut leases: BTreeMap<_, _> =
             theirs.map(|lease| (lease.id, Lease { grant_number: 1, ..*lease })).collect();
@@ -185,7 +188,8 @@ fn attached_leases(records: Merge) -> Result<BTreeSet<LeaseId>, String> {
     Ok(leases)
 }
 
-/// Makes the expiries of an entry apply to a state that was not verified, whose grants may have other numbers.
+/// Renumbers the grants of an unverified state, whose numbers may differ, so that the entry's lease expiries
+/// apply to it.
 pub fn adopt_grants(state: &mut State, entry: &LogEntry) {
     for proposal in decode_entry(entry.data.clone()).unwrap_or_default() {
         if let Command::LeaseExpire(grants) = proposal.command {
@@ -194,7 +198,7 @@ pub fn adopt_grants(state: &mut State, entry: &LogEntry) {
     }
 }
 
-/// Whether an entry may have made this change, whatever the state before it.
+/// Whether an entry could have made this change, regardless of the preceding state.
 pub fn may_have_made(entry: &LogEntry, change: &RecordRef) -> bool {
     decode_entry(entry.data.clone()).unwrap_or_default().iter().any(|proposal| match &proposal.command {
         Command::Put(put) => may_put(put, change),
