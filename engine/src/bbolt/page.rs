@@ -1,48 +1,48 @@
-//! The bytes of a page: little-endian, as on every machine that etcd supports.
+//! The layout of bbolt pages. It is little-endian, as on every machine that etcd supports.
 
 use crate::codec::Encode;
 
-/// The size of the pages written here: that of the machines that etcd runs on most.
+/// The page size of the files that detcd writes, which is the most common one on machines that run etcd.
 pub const PAGE_BYTES: usize = 4096;
-/// Number of the page (8), flags (2), elements (2), pages that it runs over (4).
+/// Page ID (8), flags (2), element count (2), overflow page count (4).
 pub(super) const HEADER_BYTES: usize = 16;
-/// Of a leaf: flags (4), distance from here to the key (4), length of the key (4), of the value (4). Of a branch: that
-/// distance (4), length of the key (4), number of the page (8).
+/// Leaf element: flags (4), offset from the element to its key (4), key length (4), value length (4). Branch
+/// element: key offset (4), key length (4), child page ID (8).
 pub(super) const ELEMENT_BYTES: usize = 16;
-/// Root page and sequence of a bucket; where the former is 0, its only page follows.
+/// A bucket's root page ID and sequence. If the ID is 0, the bucket's only page follows inline.
 pub(super) const BUCKET_BYTES: usize = 16;
-/// Of a meta, behind the page's header, without its checksum.
+/// The size of a meta structure, excluding the page header and the checksum.
 pub(super) const META_BYTES: usize = 56;
 
-/// What a page is.
+/// Page types.
 pub(super) mod kind {
     pub(in super::super) const BRANCH: u16 = 1;
     pub(in super::super) const LEAF: u16 = 2;
     pub(in super::super) const META: u16 = 4;
 }
 
-/// Flag of an element whose value is a bucket.
+/// The flag of an element whose value is a bucket.
 pub(super) const BUCKET: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Instead of the number of the page with the list of free pages: there is none.
+/// The freelist page ID of a file that has no freelist.
 const NO_FREELIST: u64 = u64::MAX;
 
-/// Where everything begins.
+/// The contents of a meta page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Meta {
     pub(super) page_bytes: u32,
-    /// The root tree's page.
+    /// The root page of the root bucket.
     pub(super) root: u64,
-    /// How many pages there are.
+    /// The number of pages in the file.
     pub(super) page_count: u64,
-    /// The newer of two metas has the higher one.
+    /// The transaction ID. The newer of the two meta pages has the higher one.
     pub(super) txid: u64,
 }
 
 impl Meta {
-    /// Header, content and checksum, without the rest of the page.
+    /// Encodes the page header, the meta structure and its checksum, without padding to the page size.
     pub(super) fn encode(&self, page: u64) -> Vec<u8> {
         let mut out = Vec::new();
         put_header(&mut out, Header { page, kind: kind::META, count: 0, overflow: 0 });
@@ -51,7 +51,7 @@ impl Meta {
         out.put_u32_field(self.page_bytes);
         out.put_u32_field(0);
         out.put_u64_field(self.root);
-        // The sequence of the root bucket: nobody asked for a number.
+        // The root bucket's sequence, which is unused.
         out.put_u64_field(0);
         out.put_u64_field(NO_FREELIST);
         out.put_u64_field(self.page_count);
@@ -61,7 +61,7 @@ impl Meta {
         out
     }
 
-    /// From the beginning of a page.
+    /// Decodes and validates a meta page.
     pub(super) fn decode(page: &[u8]) -> Result<Meta, String> {
         let Some(meta) = page.get(HEADER_BYTES..HEADER_BYTES + META_BYTES + 8) else {
             return Err("meta page is truncated".to_owned());
@@ -89,7 +89,7 @@ impl Meta {
     }
 }
 
-/// How a page begins.
+/// A page header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) page: u64,
@@ -105,7 +105,7 @@ pub(super) fn put_header(out: &mut Vec<u8>, header: Header) {
     out.put_u32_field(header.overflow);
 }
 
-/// `bytes` hold a header at least.
+/// `bytes` must be at least as long as a header.
 pub(super) fn header(bytes: &[u8]) -> Header {
     Header {
         page: u64_at(bytes, 0),

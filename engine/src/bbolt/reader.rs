@@ -1,24 +1,25 @@
-//! A walk through the trees of a file. It may come from anywhere and hold anything: whatever is not as bbolt writes it is
-//! an error that names the page. A walk takes no more time than the file has pages, and the memory of one page a level.
+//! Traverses the B+trees of a bbolt file. The file is untrusted: anything that bbolt would not write is an
+//! error that names the page. A traversal takes time linear in the number of pages, and holds one page per
+//! tree level in memory.
 
 use super::page::{BUCKET, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Meta, header, kind, u32_at, u64_at};
 use std::fmt;
 
-/// A tree of so many levels has more leaves than any disk has bytes.
+/// A tree this deep would have more leaves than any disk has bytes.
 const LEVELS_MAX: usize = 32;
-/// A page with its overflow pages. The largest value fits.
+/// The maximum size of a page with its overflow pages. The largest value fits.
 const PAGE_BYTES_MAX: u64 = crate::command::UNIT_BYTES_MAX as u64;
-/// What bbolt takes for the size of a page.
+/// The page sizes that bbolt accepts.
 const PAGE_SIZES: std::ops::RangeInclusive<u32> = 1024..=1 << 24;
 
-/// The bytes of a file.
+/// Random access to the bytes of a file.
 pub trait Source {
-    /// Why they cannot be read.
+    /// The error of a failed read.
     type Error;
-    /// So many bytes from an offset, all of which are within the length that was said.
+    /// Reads `bytes` bytes at `offset`. The range is always within the length passed to `Reader::open`.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// The read failed.
     fn read(&mut self, offset: u64, bytes: usize) -> Result<Vec<u8>, Self::Error>;
 }
 
@@ -31,22 +32,22 @@ impl Source for &[u8] {
     }
 }
 
-/// A page that is not as bbolt writes it, or not as whoever visits its entries wants them.
+/// A page that is malformed, or has an entry that the visitor rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("page {page}: {problem}")]
 pub struct Damage {
-    /// Its number.
+    /// The page ID.
     pub page: u64,
-    /// What was expected and what was found.
+    /// A description of the problem.
     pub problem: String,
 }
 
-/// Why a walk ended.
+/// The reason that a traversal failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError<E> {
-    /// The bytes cannot be read.
+    /// Reading from the source failed.
     Source(E),
-    /// They are not what they should be.
+    /// The file is corrupt.
     Damaged(Damage),
 }
 
@@ -60,12 +61,12 @@ fn damage<T>(page: u64, problem: impl Into<String>) -> Result<T, Damage> {
     Err(Damage { page, problem: problem.into() })
 }
 
-/// A file being read.
+/// A reader of a bbolt file.
 #[derive(Debug)]
 pub struct Reader<S> {
     source: S,
     meta: Meta,
-    /// Pages that were not walked through yet: each belongs to one tree, once.
+    /// The number of pages that may still be read. Each page belongs to only one tree, and is visited once.
     pages_left: u64,
 }
 
@@ -79,7 +80,7 @@ pub struct Bucket(Root);
 #[derive(Clone, PartialEq, Eq)]
 enum Root {
     Page(u64),
-    /// A small bucket is a page within a page.
+    /// A small bucket is stored inline in its parent's page.
     Inline {
         within: u64,
         bytes: Vec<u8>,
@@ -95,7 +96,7 @@ impl fmt::Debug for Root {
     }
 }
 
-/// What looks at the key and value of each entry; an error ends the walk.
+/// A callback for the key and value of each entry. An error stops the traversal.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), String> + 'a;
 
 /// One entry of a leaf.
@@ -107,10 +108,10 @@ struct Entry<'a> {
 }
 
 impl<S: Source> Reader<S> {
-    /// Reads the metas of a file of so many bytes.
+    /// Opens a file of `length` bytes and reads its meta pages.
     ///
     /// # Errors
-    /// None of them is whole, or the file is shorter than they say.
+    /// Neither meta page is valid, or the file is shorter than its meta page specifies.
     pub fn open(mut source: S, length: u64) -> Result<Reader<S>, ReadError<S::Error>> {
         let meta = find_meta(&mut source, length)?;
         let page_bytes = u64::from(meta.page_bytes);
@@ -151,7 +152,7 @@ impl<S: Source> Reader<S> {
     /// Visits every entry of a bucket, in ascending order of the keys.
     ///
     /// # Errors
-    /// The bucket is damaged, or `visit` says so of an entry.
+    /// The bucket is damaged, or `visit` returned an error.
     pub fn walk(&mut self, bucket: &Bucket, visit: &mut Visit<'_>) -> Result<(), ReadError<S::Error>> {
         self.walk_tree(&bucket.0, &mut |entry| {
             let Entry { page, flags, key, value } = entry;
@@ -168,7 +169,7 @@ impl<S: Source> Reader<S> {
         })
     }
 
-    /// The value of one key. It does not count towards the pages that the walks may read.
+    /// Looks up one key. The pages that it reads do not count against `pages_left`.
     pub(crate) fn get(
         &mut self,
         bucket: &Bucket,
@@ -187,7 +188,7 @@ impl<S: Source> Reader<S> {
         Ok(value)
     }
 
-    /// A cycle of branches ends when the pages run out.
+    /// A cycle of branch pages fails once `pages_left` is exhausted.
     fn find_leaf(&mut self, root: &Root, key: &[u8]) -> Result<(u64, Vec<u8>), ReadError<S::Error>> {
         let mut page = match root {
             Root::Page(page) => *page,
@@ -239,7 +240,7 @@ impl<S: Source> Reader<S> {
         Ok(())
     }
 
-    /// A page, and those it runs over.
+    /// Reads a page and its overflow pages.
     fn page(&mut self, page: u64) -> Result<Vec<u8>, ReadError<S::Error>> {
         let page_bytes = u64::from(self.meta.page_bytes);
         let count = self.meta.page_count;
@@ -276,7 +277,8 @@ impl<S: Source> Reader<S> {
     }
 }
 
-/// The newer of those that are whole. Where the first is not, the size of a page is not known.
+/// Returns the newest valid meta page. If the first is invalid, the page size is unknown, so all sizes are
+/// tried.
 fn find_meta<S: Source>(source: &mut S, length: u64) -> Result<Meta, ReadError<S::Error>> {
     let bytes = HEADER_BYTES + super::page::META_BYTES + 8;
     let mut at = |offset: u64| -> Result<Result<Meta, String>, ReadError<S::Error>> {
@@ -304,7 +306,7 @@ fn find_meta<S: Source>(source: &mut S, length: u64) -> Result<Meta, ReadError<S
     damage(0, problem).map_err(ReadError::Damaged)
 }
 
-/// Where the element of this number begins.
+/// The offset of element `at` in a page.
 fn element(page: u64, bytes: &[u8], at: usize) -> Result<usize, Damage> {
     let start = HEADER_BYTES + at * ELEMENT_BYTES;
     if start + ELEMENT_BYTES > bytes.len() {
@@ -313,7 +315,7 @@ fn element(page: u64, bytes: &[u8], at: usize) -> Result<usize, Damage> {
     Ok(start)
 }
 
-/// So many bytes at a distance from an element.
+/// Returns `length` bytes at `distance` from the element at `start`.
 fn part(page: u64, bytes: &[u8], (start, distance, length): (usize, u64, u64)) -> Result<&[u8], Damage> {
     let start = start as u64 + distance;
     let end = start + length;

@@ -1,11 +1,11 @@
-//! Pages byte by byte, and files there and back.
+//! Tests of the exact page layout, round trips and corrupt files.
 
 use super::page::{HEADER_BYTES, META_BYTES};
 use super::*;
 
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A file of these buckets.
+/// Builds a file with these buckets.
 fn file(buckets: &[(&str, Entries)]) -> Vec<u8> {
     let write = |mut pages: Pages| {
         let roots: Vec<(&[u8], u64)> = buckets
@@ -53,7 +53,7 @@ fn numbered(count: u32, value_bytes: usize) -> Entries {
 }
 
 #[test]
-fn a_file_byte_by_byte() {
+fn file_has_exact_layout() {
     let file = file(&[("b", vec![(b"k".to_vec(), b"val".to_vec()), (b"l".to_vec(), Vec::new())])]);
     assert_eq!(file.len(), 4 * PAGE_BYTES);
     let zeros = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
@@ -85,7 +85,7 @@ fn a_file_byte_by_byte() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn buckets_round_trip() {
     let buckets = vec![
         ("empty", Vec::new()),
         ("large", numbered(3, 100_000)),
@@ -107,7 +107,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn a_file_is_little_larger_than_its_values_whatever_their_size() {
+fn file_overhead_is_small_for_any_value_size() {
     for value_bytes in [300, 1400, 2100, 4096, 6200, 8200, 40_000] {
         let entries = numbered(200, value_bytes);
         let file = file(&[("b", entries.clone())]);
@@ -118,10 +118,10 @@ fn a_file_is_little_larger_than_its_values_whatever_their_size() {
 }
 
 #[test]
-fn a_small_bucket_within_a_page_is_read() {
+fn inline_bucket_is_read() {
     let mut file = file(&[("b", vec![(b"k".to_vec(), b"v".to_vec())])]);
     let root = 3 * PAGE_BYTES;
-    // The bucket's header says that its page follows: a leaf with one entry.
+    // Make the bucket inline: its header is followed by a leaf with one entry.
     let leaf = file[2 * PAGE_BYTES..2 * PAGE_BYTES + 34].to_vec();
     file[root + 28] = 16 + 34;
     file[root + 33] = 0;
@@ -130,25 +130,25 @@ fn a_small_bucket_within_a_page_is_read() {
 }
 
 #[test]
-fn the_second_meta_stands_in_for_the_first() {
+fn second_meta_is_used_if_first_is_corrupt() {
     let entries = vec![("b", numbered(3, 5))];
     let mut file = file(&entries);
     file[20] ^= 1;
     assert_eq!(read(&file), Ok(vec![("b".to_owned(), numbered(3, 5))]));
     file[PAGE_BYTES + 60] ^= 1;
-    let damage = read(&file).expect_err("no meta is whole");
+    let damage = read(&file).expect_err("both meta pages are corrupt");
     assert_eq!(damage.to_string(), "page 0: bbolt format version 2 expected, 3 found");
 }
 
 #[test]
-fn a_damaged_page_is_named() {
+fn error_names_damaged_page() {
     let whole = file(&[("b", numbered(400, 20))]);
     let with = |at: usize, byte: u8| {
         let mut file = whole.clone();
         file[at] = byte;
         read(&file).expect_err("a damaged page").to_string()
     };
-    // The first leaf is page 2: its number, its kind, how long its first value is, how many elements it has.
+    // The first leaf is page 2. Corrupt its ID, its type, its first value's length and its element count.
     assert_eq!(with(2 * PAGE_BYTES, 9), "page 2: page header has the wrong page ID 9");
     assert_eq!(with(2 * PAGE_BYTES + 8, 4), "page 2: expected a leaf or branch page, found page kind 0x4");
     let beyond = "page 2: bytes 1652 to 4278191752 are out of range for a page of 4096 bytes";
@@ -161,7 +161,7 @@ fn a_damaged_page_is_named() {
 }
 
 #[test]
-fn a_small_bucket_that_is_cut_off_is_named() {
+fn truncated_inline_bucket_is_rejected() {
     let with = |count: u8, length: usize| {
         let mut file = file(&[("b", vec![(b"k".to_vec(), b"v".to_vec())])]);
         let root = 3 * PAGE_BYTES;
@@ -180,7 +180,7 @@ fn a_small_bucket_that_is_cut_off_is_named() {
 }
 
 #[test]
-fn the_newer_meta_counts_and_what_it_says_must_be_possible() {
+fn newer_meta_is_used_and_validated() {
     let whole = file(&[("b", numbered(3, 5))]);
     let root = whole[16 + 16];
     let with = |page: usize, page_bytes: u32, root: u8, txid: u64| {
@@ -192,7 +192,7 @@ fn the_newer_meta_counts_and_what_it_says_must_be_possible() {
     };
     let right = Ok(vec![("b".to_owned(), numbered(3, 5))]);
     let wrong = Err("page 2: \"\\\\x00\\\\x00\\\\x00\\\\x00\" is not a bucket".to_owned());
-    // That of the latest transaction, wherever it stands.
+    // The meta page with the higher transaction ID is used, whichever comes first.
     assert_eq!(with(0, 4096, root, 99), right);
     assert_eq!(with(1, 4096, 2, 0), right);
     assert_eq!(with(0, 4096, 2, 99), wrong);
@@ -205,22 +205,23 @@ fn the_newer_meta_counts_and_what_it_says_must_be_possible() {
     }
 }
 
-/// The file is long enough for it, as a sparse one may be. Nothing behind its first pages can be read here.
+/// The declared length is large enough, as with a sparse file. Reading beyond the first pages would panic
+/// here.
 #[test]
-fn a_page_above_two_gibibytes_is_rejected_unread() {
+fn page_above_2_gib_is_rejected_unread() {
     let page_count = 1 << 21;
     for overflow in [1_u32 << 19, 1 << 20] {
         let mut file = [meta_pages(2, page_count), file(&[]).split_off(2 * PAGE_BYTES)].concat();
         file[2 * PAGE_BYTES + 12..][..4].copy_from_slice(&overflow.to_le_bytes());
         let mut reader =
-            Reader::open(&file[..], page_count * PAGE_BYTES as u64).expect("its metas are whole");
+            Reader::open(&file[..], page_count * PAGE_BYTES as u64).expect("the meta pages are valid");
         let problem = format!("invalid overflow of {overflow} pages in a file of {page_count} pages");
         assert_eq!(reader.buckets(), Err(ReadError::Damaged(Damage { page: 2, problem })));
     }
 }
 
 #[test]
-fn a_tree_of_too_many_levels_is_no_tree() {
+fn too_deep_tree_is_rejected() {
     let levels = |count: u64| {
         let mut file = meta_pages(2, count + 3);
         for page in 2..count + 2 {
@@ -245,17 +246,17 @@ fn a_tree_of_too_many_levels_is_no_tree() {
 }
 
 #[test]
-fn trees_that_share_a_page_end() {
+fn page_cycle_is_rejected() {
     let mut file = file(&[("b", numbered(400, 20))]);
     // The branch above the leaves refers to itself.
     let branch = (2..8).find(|page| file[page * PAGE_BYTES + 8] == 1).expect("400 entries have a branch");
     file[branch * PAGE_BYTES + HEADER_BYTES + 8] = branch as u8;
-    let damage = read(&file).expect_err("a circle").to_string();
+    let damage = read(&file).expect_err("a cycle").to_string();
     assert!(damage.ends_with("this page or another is referenced more than once"), "{damage}");
 }
 
 #[test]
-fn whatever_is_flipped_nothing_panics() {
+fn bit_flips_never_panic() {
     let whole = file(&[("a", numbered(1, 3)), ("b", numbered(300, 20))]);
     for at in (0..whole.len()).filter(|at| at % PAGE_BYTES < 600) {
         for bit in [0, 3, 7] {

@@ -1,49 +1,49 @@
-//! Trees from the bottom up: entries come in ascending order, a page is written when the next entry has no room in it,
-//! and what is remembered of it is its first key and its number, in the branch above. So a tree of any size takes the
-//! memory of one page for each of its levels.
+//! Builds B+trees bottom-up from entries in ascending order. A page is written when the next entry does not
+//! fit, and its first key and ID are added to the parent branch. A tree of any size therefore needs only one
+//! page per level in memory.
 //!
-//! The number of the root page stands in the first two pages of a file, and is known last. So a file is made twice: its
-//! pages are first counted, from the lengths of the entries alone, and then written.
+//! The first two pages of a file hold the root page's ID, which is known last. A file is therefore built in
+//! two passes: the first counts its pages from the lengths of the entries, and the second writes them.
 
 use super::page::{self, BUCKET, ELEMENT_BYTES, HEADER_BYTES, Header, Meta, PAGE_BYTES, kind, put_header};
 use crate::codec::Encode;
 
-/// The pages of a file behind its metas, counted or written.
+/// Allocates the pages that follow a file's meta pages, and either counts or writes them.
 #[derive(Debug)]
 pub struct Pages {
     next: u64,
-    /// What was written and not yet taken; `None` where pages are only counted.
+    /// The output that has not been taken yet; `None` if pages are only counted.
     out: Option<Vec<u8>>,
 }
 
 impl Pages {
-    /// Pages that are only counted: their entries are put without their values.
+    /// Only counts pages, so the entries' values are not needed.
     pub fn counted() -> Pages {
         Pages { next: 2, out: None }
     }
 
-    /// Pages that are written.
+    /// Writes pages to a buffer; see `take`.
     pub fn written() -> Pages {
         Pages { next: 2, out: Some(Vec::new()) }
     }
 
-    /// How many pages the file has so far, its two metas included.
+    /// The number of pages so far, including the two meta pages.
     pub fn count(&self) -> u64 {
         self.next
     }
 
-    /// The bytes written since this was last called.
+    /// Returns the bytes written since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         self.out.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// How many bytes wait to be taken.
+    /// The number of bytes that `take` would return.
     pub fn waiting_bytes(&self) -> usize {
         self.out.as_ref().map_or(0, Vec::len)
     }
 }
 
-/// A tree on its way.
+/// Builds one tree.
 #[derive(Debug)]
 pub struct TreeWriter {
     /// The page that is being filled on each level, leaves first.
@@ -57,7 +57,7 @@ struct Filling {
     kind: u16,
     elements: Vec<Element>,
     first_key: Vec<u8>,
-    /// Keys and values; of a page that is only counted, what was put of them.
+    /// The keys and values. If pages are only counted, it has only the keys.
     content: Vec<u8>,
     bytes: usize,
 }
@@ -68,7 +68,7 @@ struct Element {
     key_at: usize,
     key_bytes: usize,
     value_bytes: usize,
-    /// Of a branch: the page below.
+    /// In a branch, the child page's ID.
     below: u64,
 }
 
@@ -79,8 +79,8 @@ impl Default for TreeWriter {
 }
 
 impl TreeWriter {
-    /// Puts an entry behind all others. `put_value` appends as many bytes as is said; it is not called where pages are
-    /// only counted.
+    /// Appends an entry, whose key must be greater than all earlier keys. `put_value` must append exactly
+    /// `value_bytes` bytes. It is not called if pages are only counted.
     pub fn put(
         &mut self,
         pages: &mut Pages,
@@ -115,7 +115,7 @@ impl TreeWriter {
         }
     }
 
-    /// Writes what is left; answers the root page.
+    /// Writes the remaining pages, and returns the root page's ID.
     pub fn finish(mut self, pages: &mut Pages) -> u64 {
         let mut level = 0;
         loop {
@@ -127,7 +127,7 @@ impl TreeWriter {
         }
     }
 
-    /// Writes the page of a level, and notes it in the branch above.
+    /// Writes the current page of a level, and adds it to its parent branch.
     fn write(&mut self, pages: &mut Pages, level: usize) {
         let first_key = std::mem::take(&mut self.levels[level].first_key);
         let below = self.levels[level].write(pages);
@@ -153,9 +153,9 @@ impl Filling {
         }
     }
 
-    /// Whether another element goes into this page. A leaf grows by overflow pages until at most an eighth of it is
-    /// unused: values just above a page, or half a page, would otherwise double the size of the file. A branch takes two
-    /// keys of any length, or the tree would never narrow to a root.
+    /// Whether another element fits in this page. A leaf grows by overflow pages until at most an eighth of
+    /// it is unused, because values just above a page or half a page would otherwise double the size of the
+    /// file. A branch always accepts two keys of any length, or the tree would never narrow to a root.
     fn has_room(&self, content_bytes: usize) -> bool {
         let allocated_bytes = self.bytes.next_multiple_of(PAGE_BYTES);
         let free_bytes = allocated_bytes - self.bytes;
@@ -173,7 +173,7 @@ impl Filling {
         self.content.extend_from_slice(key);
     }
 
-    /// Writes the page and begins the next; answers its number.
+    /// Writes this page and starts the next. Returns the ID of the written page.
     fn write(&mut self, pages: &mut Pages) -> u64 {
         let filling = std::mem::replace(self, Filling::new(self.kind));
         let count = filling.bytes.div_ceil(PAGE_BYTES);
@@ -210,7 +210,8 @@ impl Filling {
     }
 }
 
-/// The root tree of these buckets, each with its root page, in ascending order of their names; answers its own.
+/// Writes the root bucket, and returns its root page. `buckets` has each bucket's name and root page, sorted
+/// by name.
 pub fn write_root(pages: &mut Pages, buckets: &[(&[u8], u64)]) -> u64 {
     let mut tree = TreeWriter::default();
     for (name, root) in buckets {
@@ -222,11 +223,11 @@ pub fn write_root(pages: &mut Pages, buckets: &[(&[u8], u64)]) -> u64 {
     tree.finish(pages)
 }
 
-/// The first two pages of a file that has this root page and so many pages, these two included.
+/// Encodes the two meta pages that begin a file. `page_count` includes them.
 pub fn meta_pages(root: u64, page_count: u64) -> Vec<u8> {
     let page_bytes = u32::try_from(PAGE_BYTES).expect("a few thousand");
     let mut out = Vec::with_capacity(2 * PAGE_BYTES);
-    // The first is the newer one, as in the files that bbolt copies.
+    // The first meta page is the newer one, as in the files that bbolt copies.
     for (page, txid) in [(0, 2), (1, 1)] {
         out.extend(Meta { page_bytes, root, page_count, txid }.encode(page));
         out.resize((page as usize + 1) * PAGE_BYTES, 0);

@@ -1,8 +1,8 @@
-//! What a member keeps of a compaction, so that it can later return the `HashKV` that etcd computes during it.
+//! Records enough about a compaction to later return the `HashKV` that etcd computes during it.
 //!
-//! That hash covers the changes between the previous compacted revision and this one, preceded by the older versions
-//! that are still live. In a large store, a compaction hashes only the changes. The older versions are hashed on
-//! request: each is still in the store, or a later compaction has kept its checksum.
+//! That hash covers the changes between the previous compacted revision and this one, preceded by the older
+//! versions that are still live. In a large store, a compaction hashes only the changes. The older versions
+//! are hashed on request: each is still in the store, or a later compaction has kept its checksum.
 
 use super::crc::Checksum;
 use super::hash_kv::{HashKv, KvHash};
@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 
 /// The whole hash is computed at once if the store has at most this many keys.
 const EAGER_KEYS: u64 = 4096;
-/// It is also computed at once if the compaction removes more than one of this many keys, which then pays for it.
+/// The hash is also computed at once if the compaction removes more than one in this many keys, which
+/// amortizes the cost.
 const KEYS_PER_REMOVAL: u64 = 16;
 
 /// The result of a `CompactionScan`.
@@ -23,7 +24,7 @@ pub struct Compaction {
     /// `None` if it is computed on request.
     hash: Option<KvHash>,
     changes: Checksum,
-    /// The versions up to `previous` that the changes superseded. `None` if they were too many to keep.
+    /// The versions up to `previous` that the changes superseded. `None` if there were too many to keep.
     removed: Option<Vec<(Position, Checksum)>>,
 }
 
@@ -33,7 +34,8 @@ impl Compaction {
         self.hash
     }
 
-    /// Starts to compute the hash. `None` unless `later` has each compaction between this one and the view's, in order.
+    /// Starts to compute the hash. `None` unless `later` has each compaction between this one and the view's,
+    /// in order.
     pub fn begin_hash<'a>(
         &self,
         view: &View,
@@ -53,7 +55,7 @@ impl Compaction {
     }
 }
 
-/// Reads the changes that a compaction passes, in steps.
+/// Incrementally scans the changes that a compaction covers.
 #[derive(Debug)]
 pub struct CompactionScan {
     before: View,
@@ -76,7 +78,7 @@ impl CompactionScan {
             removed: Some(Vec::new()),
         };
         let removed_max = (EAGER_KEYS + keys / KEYS_PER_REMOVAL) as usize;
-        // That includes a store without keys, for which etcd has another rule.
+        // This includes an empty store, which etcd treats as a special case.
         let is_small = keys <= EAGER_KEYS;
         CompactionScan { before, is_small, eager: None, next: (previous + 1, 0), removed_max, found }
     }
@@ -109,7 +111,7 @@ impl CompactionScan {
         !is_at_end || self.eager.is_some()
     }
 
-    /// Call it once `step` has returned false.
+    /// Returns the result. Call it once `step` has returned false.
     pub fn finish(self) -> Compaction {
         self.found
     }
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deferred_hash_equals_the_hash_before_its_compaction() {
+    fn deferred_hash_equals_hash_before_compaction() {
         let mut deferred = 0;
         for seed in 0..200 {
             let (mut random, mut store) = (Random::new(seed), Store::new());
@@ -158,7 +160,7 @@ mod tests {
                         }
                         compaction.begin_hash(store.current(), &compactions[at + 1..]).map(HashKv::finish)
                     });
-                    assert_eq!(hash, Some(expected[at]), "seed {seed}; replay: cargo test a_deferred_hash");
+                    assert_eq!(hash, Some(expected[at]), "seed {seed}; replay: cargo test deferred_hash_equals");
                 }
             }
         }
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_compaction_of_a_large_store_examines_only_its_changes() {
+    fn small_compaction_of_large_store_scans_only_changes() {
         let mut store = Store::new();
         for key in (0..2 * EAGER_KEYS).chain([0]) {
             store.write().put(&key.to_le_bytes(), b"v", LeaseId(0));

@@ -1,7 +1,7 @@
 //! Extends a CRC-32C by bytes of which only the length and the CRC are known.
 //!
-//! A CRC is linear: crc(a ‖ b) = crc(a) · x^(8·|b|) + crc(b), modulo the polynomial. `crc32c::crc32c_combine` computes
-//! the same, but squares 32×32 matrices on every call, which is too slow for once per key.
+//! A CRC is linear: crc(a ‖ b) = crc(a) · x^(8·|b|) + crc(b), modulo the polynomial. `crc32c::crc32c_combine`
+//! computes the same, but squares 32×32 matrices on every call, which is too slow for once per key.
 
 /// The Castagnoli polynomial. The most significant bit is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -45,14 +45,15 @@ impl Checksum {
         self.size_bytes += next.size_bytes;
     }
 
-    /// The CRC of the bytes that have this CRC, followed by these.
+    /// Extends `crc` by the bytes that this checksum describes.
     pub(super) fn appended_to(self, crc: u32) -> u32 {
         append(crc, self.crc, self.size_bytes)
     }
 }
 
 fn append(crc: u32, appended_crc: u32, appended_bytes: u64) -> u32 {
-    // Appending zeros multiplies too. For the low bits of the length, the processor's CRC instruction does that faster.
+    // Appending zeros multiplies too. For the low bits of the length, the processor's CRC instruction does
+    // that faster.
     let crc = !crc32c::crc32c_append(!crc, &[0; 256][..usize::from(appended_bytes as u8)]);
     let bits = (8..(u64::BITS - appended_bytes.leading_zeros()) as usize)
         .filter(|bit| appended_bytes >> bit & 1 == 1);

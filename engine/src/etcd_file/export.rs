@@ -1,8 +1,8 @@
-//! A state as etcd's snapshot file, in pieces.
+//! Incrementally exports a state as an etcd snapshot file.
 //!
-//! Everything is gone through twice, in the order in which it stands in the file: once to count the pages, since the first
-//! of them names the last, and once to write them. Between two pieces nothing is in memory but the view, a place in
-//! it, and what `ByRevision` gathers of versions that are older than the compacted revision.
+//! The state is traversed twice in file order: once to count the pages, because the first page refers to the
+//! last, and once to write them. Between chunks, memory holds only the view, a cursor, and the versions older
+//! than the compacted revision that `ByRevision` has collected.
 
 use super::key_bucket;
 use super::protobuf;
@@ -15,16 +15,16 @@ use crate::state::{MemoryDamage, StateView};
 use prost::Message;
 use std::vec::IntoIter;
 
-/// Keys or changes that are looked at in one go: below a millisecond.
+/// The keys or changes examined per step, which takes less than a millisecond.
 const LOOKS_AT_ONCE: usize = 1024;
-/// Pages that wait to be taken from a pass before it goes on.
+/// A step ends once this much output is buffered.
 const WAITING_BYTES: usize = 64 * 1024;
-/// Leases that are written in one go.
+/// The number of leases written per step.
 fn leases_at_once() -> usize {
     tunable!(BackupStepLeases, 1024)
 }
 
-/// A file on its way.
+/// An export in progress.
 #[derive(Debug)]
 pub struct Export {
     state: StateView,
@@ -42,23 +42,23 @@ struct Counted {
     pages: u64,
 }
 
-/// Everything gone through once.
+/// One traversal of the state.
 #[derive(Debug)]
 struct Pass {
     pages: Pages,
-    /// The bucket that is being written, its tree, and the roots of those before.
+    /// The current bucket, its tree, and the roots of the finished buckets.
     bucket: usize,
     tree: TreeWriter,
     roots: Vec<(&'static [u8], u64)>,
     records: ByRevision,
-    /// Found and not yet written.
+    /// Versions that were fetched but not yet written.
     found: IntoIter<RecordRef>,
-    /// Of the versions, the first time.
+    /// Recomputes the hash of the versions. `Some` only in the counting pass.
     recount: Option<Recount>,
     last_lease: Option<LeaseId>,
 }
 
-/// What a bucket is filled with.
+/// The kind of data in a bucket.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Content {
     Versions,
@@ -81,18 +81,18 @@ pub(super) const BUCKETS: [(&[u8], Content); 10] = [
 ];
 
 impl Export {
-    /// Begins a file of this state.
+    /// Starts an export of this state.
     pub fn new(state: StateView) -> Export {
         let pass = Pass::new(&state, Pages::counted(), Some(Recount::default()));
         Export { state, pass, counted: None, damage: None, is_begun: false, is_done: false }
     }
 
-    /// Of the file: `3.7.0`.
+    /// The file's storage version, such as `3.7.0`.
     pub fn storage_version(&self) -> String {
         small_buckets::storage_version(&self.state)
     }
 
-    /// Counts pages for some milliseconds. The length of the file in bytes, once that is known.
+    /// Counts pages for a few milliseconds. Returns the length of the file in bytes once it is known.
     pub fn measure(&mut self) -> Option<u64> {
         for _ in 0..16 {
             if let Some(Counted { pages, .. }) = self.counted {
@@ -107,7 +107,7 @@ impl Export {
         None
     }
 
-    /// Why this is not to be called a backup, once the file is measured.
+    /// The memory corruption that `measure` detected, if any. The file is then not a valid backup.
     pub fn damage(&self) -> Option<MemoryDamage> {
         self.damage
     }
@@ -118,8 +118,8 @@ impl Export {
         self.pass.found.as_mut_slice()
     }
 
-    /// The next bytes of the file: about so many, and more where a value is larger; of the last piece fewer, and none
-    /// behind it. Panics where the file is not measured.
+    /// Returns the next chunk of about `bytes` bytes, or `None` at the end. A large value can make a chunk
+    /// longer, and the last may be shorter. Panics unless `measure` has finished.
     pub fn next_piece(&mut self, bytes: usize) -> Option<Vec<u8>> {
         let counted = self.counted.expect("a file is measured before it is written");
         let mut piece = Vec::new();
@@ -152,7 +152,8 @@ impl Pass {
         }
     }
 
-    /// Goes on by some entries, or to the next bucket. The root page, once all is there.
+    /// Writes a batch of entries, or moves to the next bucket. Returns the root page once all buckets are
+    /// written.
     fn go_on(&mut self, state: &StateView) -> Option<u64> {
         let Some((name, content)) = BUCKETS.get(self.bucket) else {
             return Some(write_root(&mut self.pages, &self.roots));
@@ -175,15 +176,15 @@ impl Pass {
         None
     }
 
-    /// Counting pages takes only the lengths of values.
+    /// Counting pages needs only the lengths of values.
     fn needs_value(&self) -> bool {
         self.recount.is_none() && self.found.as_slice().first().is_some_and(|record| !record.is_loaded())
     }
 
-    /// Whether that was all.
+    /// Writes a batch of versions. Returns true once all are written.
     fn some_versions(&mut self) -> bool {
         let mut key = Vec::new();
-        // A version may be as large as the largest request: no more of them wait than need be.
+        // A version may be as large as the largest request, so buffer as few as possible.
         while self.pages.waiting_bytes() < WAITING_BYTES && !self.needs_value() {
             let Some(record) = self.found.next() else {
                 if self.records.is_done() {
@@ -202,7 +203,7 @@ impl Pass {
         false
     }
 
-    /// As `some_versions`.
+    /// Writes a batch of leases. Returns true once all are written.
     fn some_leases(&mut self, state: &StateView) -> bool {
         let mut written = 0;
         for lease in leases_from(state, self.last_lease).take(leases_at_once()) {
@@ -216,7 +217,7 @@ impl Pass {
     }
 }
 
-/// The leases behind one, in the order of the bytes of their ids: negative ones last.
+/// The leases after `last`, in the byte order of their IDs, which puts negative IDs last.
 pub(super) fn leases_from(state: &StateView, last: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
     let is_positive = |lease: &&Lease| lease.id.0 > 0;
     let positive_after = match last {

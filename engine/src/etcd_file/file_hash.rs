@@ -1,5 +1,5 @@
-//! etcd's `Hash`: the CRC-32 (Castagnoli) of all that its file holds, bucket by bucket. Where the state stands in a log is left
-//! out, so that members with the same state have the same hash.
+//! etcd's `Hash`: the CRC-32C of the whole database, bucket by bucket. The log position is excluded, so that
+//! members with the same state have the same hash.
 
 use super::crc::Checksum;
 use super::export::{BUCKETS, Content, lease_value, leases_from};
@@ -9,10 +9,10 @@ use crate::mvcc::InOrder;
 use crate::state::StateView;
 use crc32c::crc32c_append;
 
-/// Keys of the bucket `meta` that say where.
+/// The keys of the `meta` bucket that hold the log position.
 const PLACE_IN_LOG: [&[u8]; 2] = [b"consistent_index", b"term"];
 
-/// A hash on its way: computed in pieces, each as long as its caller likes.
+/// A hash that is computed in steps, whose size the caller chooses.
 #[derive(Debug)]
 pub struct FileHash {
     state: StateView,
@@ -23,13 +23,14 @@ pub struct FileHash {
 }
 
 impl FileHash {
-    /// Begins the hash of a state.
+    /// Starts hashing a state.
     pub fn begin(state: StateView) -> FileHash {
         let versions = state.mvcc.by_revision().summarized(key_bucket::checksum);
         FileHash { state, versions, bucket: 0, is_named: false, crc: 0 }
     }
 
-    /// Looks at one bucket, and at this many keys or changes of it at most. The hash, once all was looked at.
+    /// Hashes one bucket, or at most `looks_max` keys or changes of the `key` bucket. Returns the hash once
+    /// it is complete.
     pub fn go_on(&mut self, looks_max: usize) -> Option<u32> {
         let Some((name, content)) = BUCKETS.get(self.bucket) else { return Some(self.crc) };
         let mut crc = self.crc;

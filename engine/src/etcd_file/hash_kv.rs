@@ -1,8 +1,7 @@
-//! etcd's `HashKV`: the CRC-32 (Castagnoli) of the name of the bucket `key` and, version by version, of what stands there
-//! up to a revision.
+//! etcd's `HashKV`: the CRC-32C of the `key` bucket's name, followed by its versions up to a revision.
 //!
-//! It is a function of that revision and the compacted one: which of the older versions are in it is said by
-//! `View::hashed`, and how far the physical work of a compaction has come does not matter.
+//! The hash depends on that revision and the compacted revision, but not on the progress of physical
+//! compaction. `View::hashed` selects the older versions that are included.
 
 use super::crc::Checksum;
 use super::key_bucket;
@@ -22,17 +21,17 @@ pub struct HashKv {
 pub struct KvHash {
     /// The checksum.
     pub crc: u32,
-    /// The compacted revision that it takes into account; −1 where nothing was ever compacted.
+    /// The compacted revision at the time of the hash, or −1 if the store was never compacted.
     pub compacted_revision: i64,
-    /// The revision that it is of.
+    /// The revision that was hashed.
     pub revision: i64,
 }
 
 impl HashKv {
-    /// Begins the hash of a revision; 0 is the current one.
+    /// Starts hashing at a revision; 0 means the current one.
     ///
     /// # Errors
-    /// A revision that is compacted or in the future.
+    /// The revision is compacted or in the future.
     pub fn begin(view: &View, revision: i64) -> Result<HashKv, RevisionError> {
         let (revision, records) = view.hashed(revision)?;
         Ok(HashKv::of(records, Vec::new(), view.compacted_revision(), revision))
@@ -48,7 +47,7 @@ impl HashKv {
         HashKv { versions: records.summarized(key_bucket::checksum), removed, hash }
     }
 
-    /// Looks at this many keys or changes at most. The hash, once all were looked at.
+    /// Examines at most `looks_max` keys or changes. Returns the hash once it is complete.
     pub fn go_on(&mut self, looks_max: usize) -> Option<KvHash> {
         for (position, checksum) in self.versions.next_items(looks_max) {
             self.add_removed_up_to(position);
@@ -66,7 +65,7 @@ impl HashKv {
         }
     }
 
-    /// The whole of it.
+    /// Runs to completion and returns the hash.
     pub fn finish(mut self) -> KvHash {
         loop {
             if let Some(hash) = self.go_on(usize::MAX) {
@@ -82,9 +81,9 @@ mod tests {
     use crate::ids::LeaseId;
     use crate::mvcc::Store;
 
-    /// What a real etcd 3.7.5 answers that went through the same requests is asked by `differential` and `alike`.
+    /// The `differential` and `alike` tests compare the hashes with those of a real etcd 3.7.5.
     #[test]
-    fn hashes_follow_the_revision_and_the_compacted_one() {
+    fn hash_depends_on_revision_and_compacted_revision() {
         let mut store = Store::new();
         let empty = HashKv::begin(store.current(), 0).expect("the current revision").finish();
         assert_eq!(empty, KvHash { crc: crc32c::crc32c(b"key"), compacted_revision: -1, revision: 1 });
@@ -97,14 +96,14 @@ mod tests {
         assert_eq!(at(&store, 5), Err(RevisionError::Future));
         assert_eq!(at(&store, 0), at(&store, 4));
         assert_eq!(at(&store, -3).map(|hash| (hash.crc, hash.revision)), Ok((empty.crc, -3)));
-        let (before, at_three) = (at(&store, 4).expect("is there"), at(&store, 3).expect("is there"));
-        store.compact(3).expect("was reached");
+        let (before, at_three) = (at(&store, 4).expect("a readable revision"), at(&store, 3).expect("a readable revision"));
+        store.compact(3).expect("an existing revision");
         assert_eq!(at(&store, 2), Err(RevisionError::Compacted));
-        assert_eq!(at(&store, -3).map(|hash| hash.crc), Ok(empty.crc), "whatever a compaction has left");
-        // Both of what is seen at 3 is hashed as before.
+        assert_eq!(at(&store, -3).map(|hash| hash.crc), Ok(empty.crc), "also after a compaction");
+        // Both versions that are visible at revision 3 are hashed as before.
         assert_eq!(at(&store, 3), Ok(KvHash { compacted_revision: 3, ..at_three }));
-        let after = at(&store, 4).expect("is there");
-        assert_ne!(after.crc, before.crc, "the first a is seen at 3 and not at 4");
+        let after = at(&store, 4).expect("a readable revision");
+        assert_ne!(after.crc, before.crc, "the first a is visible at 3 but not at 4");
         while store.compact_slice(1) {
             assert_eq!(at(&store, 4), Ok(after));
         }

@@ -1,7 +1,8 @@
-//! A state from etcd's snapshot file, ours or etcd's. It comes from a disk, so nothing about it is taken on trust.
+//! Imports a state from an etcd snapshot file, written by etcd or detcd. The file is untrusted and fully
+//! validated.
 //!
-//! The members, and where the state stood in a log, are left behind: a restored state is the first of a new cluster. What
-//! cannot be carried over is refused and never left out: what a release writes that is newer than ours.
+//! The membership and the log position are discarded, because a restored state starts a new cluster. A file
+//! from a newer release is rejected rather than partially imported.
 
 use super::key_bucket;
 use super::protobuf::{self, AlarmMember};
@@ -19,12 +20,12 @@ use crate::snapshot::attach_keys;
 use crate::state::State;
 use std::collections::BTreeSet;
 
-/// Why a file is not restored. Nothing of it is used then.
+/// The reason that a file cannot be restored. None of its contents are used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportError<E> {
     /// The bytes cannot be read, or a page is damaged.
     Read(ReadError<E>),
-    /// The file is whole, and what is in it cannot be a state.
+    /// The pages are intact, but their contents are not a valid state.
     Content(String),
 }
 
@@ -34,7 +35,7 @@ impl<E> From<ReadError<E>> for ImportError<E> {
     }
 }
 
-/// What a file holds.
+/// The decoded contents of a file.
 #[derive(Debug)]
 pub struct Contents {
     versions: Merge,
@@ -44,35 +45,36 @@ pub struct Contents {
     users: ReadUsers,
     revision: i64,
     compacted: i64,
-    /// Of the schema; `None` where the file does not say, as before etcd 3.6.
+    /// The schema version; `None` if the file has none, as before etcd 3.6.
     storage_version: Option<String>,
-    /// Of the log of the member that it is from.
+    /// The applied index of the member that wrote the file.
     applied_index: u64,
-    /// How many were in the cluster that it is from.
+    /// The number of members in the source cluster.
     members: usize,
     /// `None` if `versions` hold their values.
     pager: Option<FilePager>,
 }
 
 impl Contents {
-    /// Reads a file whole.
+    /// Reads a whole file, including its values.
     ///
     /// # Errors
-    /// A page is damaged, or something in the file is not etcd's, or newer than what is known here.
+    /// A page is damaged, or the contents are not etcd's or are newer than this release supports.
     pub fn read<S: Source>(file: &mut Reader<S>) -> Result<Contents, ImportError<S::Error>> {
         Contents::read_with(file, None)
     }
 
-    /// Like `read`, but leaves the values in the file. The state needs value files, written from `value_pass`.
+    /// Like `read`, but leaves the values in the file. The state needs value files, written from
+    /// `value_pass`.
     ///
     /// # Errors
-    /// As `read`.
+    /// Same as `read`.
     #[doc(hidden)]
     pub fn read_paged<S: Source>(file: &mut Reader<S>) -> Result<Contents, ImportError<S::Error>> {
         Contents::read_with(file, Some(FilePager::default()))
     }
 
-    /// `None` unless this is the result of `read_paged`.
+    /// Returns the pass that reads the values. `None` unless this is the result of `read_paged`.
     #[doc(hidden)]
     pub fn value_pass(&self) -> Option<ValuePass> {
         self.pager.as_ref().map(FilePager::second_pass)
@@ -99,7 +101,7 @@ impl Contents {
             members: 0,
             pager,
         };
-        // The schema first: what follows may be of one that is not known here.
+        // Check the schema first, because the other buckets may be in an unknown format.
         for (name, bucket) in buckets.iter().filter(|(name, _)| name == b"meta") {
             contents.bucket(file, name, bucket)?;
         }
@@ -127,7 +129,7 @@ impl Contents {
                 b"authRoles" => self.users.role(key, value)?,
                 b"authUsers" => self.users.user(key, value)?,
                 b"members" => self.members += 1,
-                // What else is of the cluster that the file is from.
+                // The remaining buckets describe the source cluster.
                 _ => {}
             }
             Ok(())
@@ -137,7 +139,7 @@ impl Contents {
     fn version(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let version = key_bucket::decode(key, value)?;
         self.revision = version.mod_revision();
-        // etcd notes a revision that it has moved on to without a change, as one of no key.
+        // etcd records a revision bump as a version with an empty key.
         if version.key().is_empty() {
             return Ok(());
         }
@@ -191,7 +193,7 @@ impl Contents {
         self.revision
     }
 
-    /// The compacted revision; −1 where there is none.
+    /// The compacted revision, or −1 if there is none.
     pub fn compacted_revision(&self) -> i64 {
         self.compacted
     }
@@ -201,22 +203,24 @@ impl Contents {
         self.applied_index
     }
 
-    /// Describes the permissions that are not imported. etcd 3.4 stores invalid ones, which grant nothing there.
+    /// Describes the permissions that are not imported. etcd 3.4 stores invalid ones, which grant nothing
+    /// there.
     pub fn dropped(&self) -> &[String] {
         &self.users.dropped
     }
 
-    /// How many versions and leases there are.
+    /// The numbers of versions and leases.
     pub fn counts(&self) -> (usize, usize) {
         (self.version_count, self.leases.len())
     }
 
-    /// Whether a member can go on from it without the log beside it. It can where nothing was asked for since
-    /// `etcdutl snapshot restore` made both. Elsewhere only a cluster's only member can: among several each stands at an index
-    /// of its own, and they would begin with different states.
+    /// Checks that a member can resume from this file without its WAL, whose newest request has index
+    /// `newest`. That is safe if there were no requests since `etcdutl snapshot restore` created both.
+    /// Otherwise the cluster must have a single member, because several members may have applied different
+    /// indexes and would start with different states.
     ///
     /// # Errors
-    /// Why not.
+    /// The cluster has several members, or the file lacks requests that are in the WAL.
     pub fn check_can_go_on(&self, newest: u64) -> Result<(), String> {
         if newest != 0 && self.members != 1 {
             return Err(format!(
@@ -227,10 +231,10 @@ impl Contents {
         self.check_holds_all_up_to(newest)
     }
 
-    /// Whether it holds all that the log beside it asks for (see `EtcdLog::newest_request`).
+    /// Checks that the file includes every request in its WAL (see `EtcdLog::newest_request`).
     ///
     /// # Errors
-    /// It does not.
+    /// `newest` is beyond the file's applied index.
     pub fn check_holds_all_up_to(&self, newest: u64) -> Result<(), String> {
         if newest <= self.applied_index {
             return Ok(());
@@ -241,11 +245,11 @@ impl Contents {
         ))
     }
 
-    /// Moves the revision on, and compacts there: clients of the cluster that the file is from, which has gone on since,
-    /// do not take a revision for one that they know.
+    /// Raises the revision and compacts at the new one. The source cluster may have advanced since the
+    /// backup, and its clients must not mistake a new revision for one that they have already seen.
     ///
     /// # Errors
-    /// The revision would be too large to count on from.
+    /// The new revision would be too close to overflowing.
     pub fn bump(&mut self, by: u64) -> Result<(), String> {
         let bumped = i64::try_from(by).ok().and_then(|by| self.revision.checked_add(by));
         let bumped = bumped.filter(|bumped| *bumped < 1 << 62);
@@ -256,10 +260,10 @@ impl Contents {
         Ok(())
     }
 
-    /// The first state of a new cluster.
+    /// Builds the initial state of a new cluster.
     ///
     /// # Errors
-    /// No run of requests could have made such a state.
+    /// The contents are inconsistent: no sequence of requests could have produced them.
     pub fn into_state(self, cluster: &InitialCluster) -> Result<State, String> {
         let Contents { versions, mut leases, alarms, users, revision, compacted, pager, .. } = self;
         let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
@@ -267,7 +271,7 @@ impl Contents {
             *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
         }
         leases.sort_unstable_by_key(|lease| lease.id);
-        // etcd does not number its grants.
+        // etcd has no grant numbers.
         let grants = leases.len() as u64;
         for (number, lease) in (1..).zip(&mut leases) {
             lease.grant_number = number;
@@ -279,18 +283,18 @@ impl Contents {
     }
 }
 
-/// `leasepb.Lease`.
+/// Decodes a `leasepb.Lease`.
 pub(super) fn lease(value: &[u8]) -> Result<Lease, String> {
     let protobuf::Lease { id, ttl_secs: granted, remaining_ttl_secs: remaining } = protobuf::decode(value)?;
     if id == 0 || granted < 1 {
         return Err(format!("lease {id} has an invalid TTL of {granted} s"));
     }
-    // etcd notes nothing as 0.
+    // etcd stores 0 if the lease has no checkpoint.
     let remaining_ttl_secs = Some(remaining).filter(|left| (1..=granted).contains(left));
     Ok(Lease { id: LeaseId(id), grant_number: 0, granted_ttl_secs: granted, remaining_ttl_secs })
 }
 
-/// `etcdserverpb.AlarmMember`; none where its kind is none.
+/// Decodes an `etcdserverpb.AlarmMember`. Returns `None` unless its type is NOSPACE or CORRUPT.
 fn alarm(key: &[u8]) -> Result<Option<Alarm>, String> {
     let AlarmMember { member, kind: found } = protobuf::decode(key)?;
     let kinds = [AlarmKind::NoSpace, AlarmKind::Corrupt];

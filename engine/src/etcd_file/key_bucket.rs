@@ -1,8 +1,8 @@
-//! The bucket `key`: every version of every key, in the order of their changes.
+//! The `key` bucket: every version of every key, in revision order.
 //!
-//! A version stands under its revision: the main revision (8 bytes, big-endian), `_`, the sub revision (8 bytes,
-//! big-endian), and a `t` behind that where it is a tombstone. Its value is an `mvccpb.KeyValue`; a tombstone's has the
-//! key alone.
+//! A version's bucket key is its main revision (8 bytes, big-endian), `_`, its sub revision (8 bytes,
+//! big-endian), and a trailing `t` for a tombstone. Its value is an `mvccpb.KeyValue`, in which a tombstone
+//! sets only the key.
 
 use super::crc::Checksum;
 use super::protobuf::{self, KeyValue};
@@ -19,7 +19,7 @@ const VALUE_TAG: u32 = 5;
 /// Main revision, `_`, sub revision.
 const REVISION_BYTES: usize = 17;
 
-/// A main revision alone, as etcd notes one.
+/// Encodes a revision as etcd does, without a tombstone marker.
 pub(super) fn revision(main: i64, sub: u32) -> [u8; REVISION_BYTES] {
     let mut bytes = [b'_'; REVISION_BYTES];
     bytes[..8].copy_from_slice(&main.to_be_bytes());
@@ -39,9 +39,9 @@ fn put_position(out: &mut Vec<u8>, (main, sub): Position, is_tombstone: bool) {
     }
 }
 
-/// Calls `visit` with the tag, wire type, varint and payload of each field of the version's `KeyValue` that is not at its
-/// default. Hashes and backups encode every version, and the derived encoder would need a copy of each value. The
-/// payload of a stub's value is empty.
+/// Calls `visit` with the tag, wire type, varint and payload of each field of the version's `KeyValue` that
+/// is not at its default. Hashes and backups encode every version, and the derived encoder would need a copy
+/// of each value. The payload of a stub's value is empty.
 fn for_each_field(version: &Version<'_>, mut visit: impl FnMut(u32, WireType, u64, &[u8])) {
     let mut field = |tag, wire_type, varint: u64, payload: &[u8]| {
         if varint != 0 {
@@ -64,7 +64,7 @@ fn for_each_field(version: &Version<'_>, mut visit: impl FnMut(u32, WireType, u6
     }
 }
 
-/// Appends its value.
+/// Appends the bucket value of a version.
 pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
     assert!(record.is_loaded(), "the value at revision {:?} was not loaded", record.position());
     for_each_field(&Version::of(record), |tag, wire_type, varint, payload| {
@@ -74,7 +74,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
     });
 }
 
-/// The checksum of what `put_key` and `put_value` append, without reading the value of a stub.
+/// The checksum of the bytes that `put_key` and `put_value` append. It does not read the value of a stub.
 pub(super) fn checksum(version: &Version<'_>, scratch: &mut Vec<u8>) -> Checksum {
     let mut checksum = Checksum::default();
     scratch.clear();
@@ -104,7 +104,7 @@ pub(super) fn value_bytes(record: &RecordRef) -> usize {
     bytes
 }
 
-/// A version as it was read. The key of what etcd notes to move its revision on is empty.
+/// Decodes a bucket entry. The entry with which etcd records a revision bump has an empty key.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordRef, String> {
     let (mod_revision, sub, is_tombstone) = decode_key(key)?;
     let kv: KeyValue = protobuf::decode(value)?;
@@ -126,7 +126,7 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordRef, String> {
     Ok(RecordRef::new(header, &kv.key, &kv.value))
 }
 
-/// Main and sub revision, and whether a tombstone stands there.
+/// Returns the main revision, the sub revision, and whether the entry is a tombstone.
 fn decode_key(key: &[u8]) -> Result<(i64, u32, bool), String> {
     let problem = || format!("{:?} is not a revision", key.escape_ascii().to_string());
     let is_tombstone = match &key.get(REVISION_BYTES..).ok_or_else(problem)? {
@@ -138,7 +138,7 @@ fn decode_key(key: &[u8]) -> Result<(i64, u32, bool), String> {
     Ok((main, sub, is_tombstone))
 }
 
-/// Main and sub revision, where they stand at the beginning of some bytes.
+/// Decodes the main and sub revision at the start of `bytes`.
 pub(super) fn decode_revision(bytes: &[u8]) -> Option<(i64, u32)> {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
     let (main, rest) = bytes.split_at_checked(8)?;
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_and_a_tombstone() {
+    fn version_and_tombstone_round_trip() {
         let (create_revision, mod_revision, sub, version) = (2, 300, 1, 5);
         let header = RecordHeader { create_revision, mod_revision, sub, version, lease: LeaseId(-1) };
         let record = RecordRef::new(header, b"k", b"val");

@@ -1,5 +1,5 @@
-//! etcd's log (`member/wal`), as far as whoever goes on from the state beside it must know it: whose it is, and whether that
-//! state holds all that was asked for in it.
+//! Reads enough of etcd's WAL (`member/wal`) for an in-place migration: which member it belongs to, and
+//! whether the database includes all of its requests.
 //!
 //! ```text
 //!   file      frame ...  then zeros, or nothing
@@ -11,13 +11,13 @@
 use super::protobuf::{RaftEntry, WalMetadata, WalRecord, decode};
 use crate::ids::{ClusterId, MemberId};
 
-/// What a record is (`walpb.Record.type`).
+/// Record types (`walpb.Record.type`).
 const METADATA: u64 = 1;
 const ENTRY: u64 = 2;
-/// The checksum up to here, where a file begins.
+/// The first record of each file, which holds the running checksum.
 const CHECKSUM: u64 = 4;
 
-/// What was read of a log: its files are to be pushed whole, in the order of their names.
+/// A summary of an etcd WAL. Push each of its files whole, in name order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EtcdLog {
     owner: Option<(ClusterId, MemberId)>,
@@ -29,15 +29,15 @@ impl EtcdLog {
     /// Reads the next file.
     ///
     /// # Errors
-    /// What in it is damaged, cut off or not etcd's, and where.
+    /// The file is corrupt, truncated or not etcd's. The message includes the offset.
     pub fn push(&mut self, file: &[u8]) -> Result<(), String> {
         self.push_visiting(file, &mut |_, _, _| Ok(()))
     }
 
-    /// As `push`, and calls `visit` with the type, index and data of each entry that has data.
+    /// Like `push`, but also calls `visit` with the type, index and data of each entry that has data.
     ///
     /// # Errors
-    /// As `push`, or the first error of `visit`.
+    /// Same as `push`, or the first error from `visit`.
     pub fn push_visiting(
         &mut self,
         file: &[u8],
@@ -46,7 +46,7 @@ impl EtcdLog {
         let mut rest = file;
         while let Some((length, after)) = rest.split_first_chunk::<8>() {
             let length = u64::from_le_bytes(*length);
-            // What was reserved for later records.
+            // The rest of the file is preallocated space.
             if length == 0 {
                 break;
             }
@@ -71,7 +71,8 @@ impl EtcdLog {
         visit: &mut impl FnMut(u64, u64, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
         let WalRecord { kind, checksum, data } = decode(record)?;
-        // The first file begins with none, and a log whose first files were removed with that of those.
+        // The first file starts at checksum 0. If earlier files were removed, adopt their checksum from this
+        // record.
         if kind == CHECKSUM && self.checksum == 0 {
             self.checksum = checksum as u32;
         }
@@ -90,7 +91,7 @@ impl EtcdLog {
             ENTRY => {
                 // A new leader's entry has no data.
                 if let RaftEntry { kind, index, data: Some(data) } = decode(&data)? {
-                    // Other types change only the members.
+                    // The other entry types are membership changes.
                     if kind == 0 {
                         self.newest_request = self.newest_request.max(index);
                     }
@@ -102,12 +103,12 @@ impl EtcdLog {
         Ok(())
     }
 
-    /// Whose log it is; `None` where it does not say.
+    /// The cluster and member that the WAL belongs to; `None` if it has no metadata record.
     pub fn owner(&self) -> Option<(ClusterId, MemberId)> {
         self.owner
     }
 
-    /// The index of the newest entry that asks for a change of the state; 0 where there is none.
+    /// The index of the newest entry that holds a request, or 0 if there is none.
     pub fn newest_request(&self) -> u64 {
         self.newest_request
     }
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
     use prost::Message;
 
-    /// As etcd would write it.
+    /// Writes a WAL file in etcd's format.
     #[derive(Default)]
     struct Writer {
         file: Vec<u8>,
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_says_whose_it_is_and_how_far_requests_go() {
+    fn log_reports_owner_and_newest_request() {
         let mut writer = Writer::default();
         writer.begin();
         writer.entry(1, 1, b"a member");
@@ -157,7 +158,7 @@ mod tests {
         log.push(&writer.file).expect("a good file");
         assert_eq!((log.owner(), log.newest_request()), (Some((ClusterId(0xc), MemberId(0xa))), 0));
 
-        // The next file, of which more was reserved than is used.
+        // The next file, which ends in preallocated space.
         writer.file.clear();
         writer.begin();
         writer.entry(0, 2, b"");
@@ -172,22 +173,22 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_with_its_place() {
+    fn corruption_is_reported_with_offset() {
         let mut writer = Writer::default();
         writer.begin();
         let whole = writer.file.len();
         writer.entry(0, 2, b"a request");
-        let cut = EtcdLog::default().push(&writer.file[..writer.file.len() - 9]).expect_err("it is cut off");
+        let cut = EtcdLog::default().push(&writer.file[..writer.file.len() - 9]).expect_err("the file is truncated");
         assert_eq!(cut, format!("the record at byte {whole} is truncated"));
         for at in 0..writer.file.len() {
             let mut damaged = writer.file.clone();
             damaged[at] ^= 0x10;
-            // Some bytes mean nothing, and some lengths end the file early: no more is asked than that nothing panics.
+            // Some bytes are ignored, and some lengths end the file early, so only check that nothing panics.
             drop(EtcdLog::default().push(&damaged));
         }
-        let at = writer.file.windows(9).position(|bytes| bytes == b"a request").expect("it is there");
+        let at = writer.file.windows(9).position(|bytes| bytes == b"a request").expect("the file contains the request");
         writer.file[at] ^= 1;
-        let problem = EtcdLog::default().push(&writer.file).expect_err("it is damaged");
+        let problem = EtcdLog::default().push(&writer.file).expect_err("the file is corrupt");
         assert!(problem.contains("has a checksum mismatch"), "{problem}");
     }
 }

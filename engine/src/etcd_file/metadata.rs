@@ -1,4 +1,5 @@
-//! Leases, users, roles and alarms as bucket entries. They change without a revision, so a watch does not show them.
+//! Leases, users, roles and alarms as bucket entries. They change without a revision, so a watch does not
+//! show them.
 
 use super::export::{BUCKETS, Content, lease_value};
 use super::small_buckets::{self, Small};
@@ -25,7 +26,8 @@ pub(super) fn is_metadata(content: Content) -> bool {
 }
 
 impl Metadata {
-    /// Takes time in proportion to the number of users and roles, but not of leases.
+    /// Extracts the metadata of a state, in time proportional to the number of users and roles, but not of
+    /// leases.
     pub fn of(state: &StateView) -> Metadata {
         let mut others = BTreeMap::new();
         for (name, content) in BUCKETS.into_iter().filter(|(_, content)| is_metadata(*content)) {
@@ -37,7 +39,7 @@ impl Metadata {
         Metadata { leases: state.leases.clone(), others }
     }
 
-    /// The entries that differ from `before`, with `None` for those that are gone.
+    /// The entries that differ from `before`, with `None` for those that were removed.
     pub fn changes_since(&self, before: &Metadata) -> Vec<(BucketKey, Option<Vec<u8>>)> {
         let gone =
             before.others.keys().filter(|key| !self.others.contains_key(*key)).map(|key| (key.clone(), None));

@@ -1,5 +1,5 @@
-//! The protobuf messages in etcd's database and WAL. prost encodes them as Go does: fields in ascending order, without
-//! those at their default. Hashes depend on that.
+//! The protobuf messages in etcd's database and WAL. prost encodes them as Go does: fields in ascending
+//! order, without those at their default. Hashes depend on that.
 
 use prost::Message;
 

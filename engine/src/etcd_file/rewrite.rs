@@ -1,4 +1,5 @@
-//! Copies a snapshot file, appends later versions to it, and replaces its metadata. It holds no values in memory.
+//! Copies a snapshot file, appends later versions to it, and replaces its metadata. It holds no values in
+//! memory.
 
 use super::export::BUCKETS;
 use super::metadata::{BucketKey, is_metadata};

@@ -1,4 +1,4 @@
-//! What etcd's file holds besides versions and leases: a few entries a bucket (`users` are the larger ones of them).
+//! The small buckets of etcd's database: all except versions and leases. `users` encodes the auth buckets.
 
 use super::protobuf::AlarmMember;
 use super::users;
@@ -25,7 +25,7 @@ pub(super) fn entries(bucket: Small, state: &StateView) -> Vec<Entry> {
     entries
 }
 
-/// A bucket of a few entries.
+/// A bucket with few entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Small {
     Alarm,
@@ -47,8 +47,8 @@ fn cluster(state: &StateView) -> Vec<Entry> {
     entries
 }
 
-/// The schema of the file: a cluster that goes back to 3.6 has backups that etcd 3.6 reads. What is in the file is the same
-/// for both.
+/// The file's schema version. A cluster that is downgraded to 3.6 writes backups that etcd 3.6 can read. The
+/// contents are otherwise the same for both versions.
 pub(super) fn storage_version(state: &StateView) -> String {
     let version = if state.version == Release::FIRST { Release::THIS } else { state.version };
     version.version()
@@ -76,7 +76,7 @@ fn members(state: &StateView) -> Vec<Entry> {
     members.collect()
 }
 
-/// Only the ids count.
+/// Only the IDs are significant.
 fn removed(state: &StateView) -> Vec<Entry> {
     let removed = state.removed.iter().map(|id| (format!("{:x}", id.0).into_bytes(), b"removed".to_vec()));
     removed.collect()
@@ -103,7 +103,7 @@ fn strings(texts: &[String]) -> String {
     format!("[{}]", texts.join(","))
 }
 
-/// As Go's encoder writes it, which escapes what means something in HTML, too.
+/// Encodes a JSON string as Go does, which also escapes HTML's special characters.
 fn string(text: &str) -> String {
     let mut json = String::from("\"");
     for character in text.chars() {
@@ -164,9 +164,9 @@ mod tests {
     use crate::request::Alarm;
     use crate::state::State;
 
-    /// As etcd's programs read them.
+    /// The entries must be in the format that etcd's tools read.
     #[test]
-    fn what_a_file_says_of_its_cluster() {
+    fn cluster_buckets_match_etcd_format() {
         let cluster =
             InitialCluster::new("token", [vec!["http://a".to_owned()], vec!["http://b".to_owned()]]);
         let mut state = State::first(&cluster);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_as_go_encodes_it() {
+    fn member_json_matches_go_encoding() {
         let peer_urls = vec!["http://a?x&y".to_owned(), "http://b".to_owned()];
         let mut member = Member::new(MemberId(0x0a), peer_urls, false);
         let text = |member: &Member| String::from_utf8(json(member)).expect("JSON is text");

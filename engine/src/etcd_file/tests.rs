@@ -1,4 +1,4 @@
-//! States to files and back.
+//! Tests of exporting states to etcd's file format and importing them.
 
 use super::*;
 use crate::auth::{Auth, KeptRole, KeptUser};
@@ -39,7 +39,7 @@ fn auth() -> Auth {
     Auth::kept(true, 17, roles, users)
 }
 
-/// Some history, with leases, an alarm and a compaction whose memory is given back in part.
+/// A state with history, leases, an alarm and a partly finished physical compaction.
 fn state() -> State {
     let mut state = State::first(&cluster("one"));
     for id in [7, -3, 500, i64::MIN] {
@@ -60,7 +60,7 @@ fn state() -> State {
         }
         write.finish();
     }
-    state.mvcc.compact(100).expect("was reached");
+    state.mvcc.compact(100).expect("an existing revision");
     state.mvcc.compact_slice(30);
     state.alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: MemberId(9) });
     state.auth = auth();
@@ -98,15 +98,15 @@ fn versions(store: &Store) -> Vec<crate::mvcc::RecordRef> {
 }
 
 #[test]
-fn a_state_comes_back_as_the_first_of_another_cluster() {
+fn exported_state_restores_into_new_cluster() {
     let state = state();
     let whole = file(&state, usize::MAX);
     assert_eq!(file(&state, 1), whole, "in pieces of a page");
-    let contents = read(&whole).expect("it was just written");
+    let contents = read(&whole).expect("the export is valid");
     assert_eq!((contents.revision(), contents.compacted_revision()), (state.mvcc.revision(), 100));
     assert_eq!(contents.counts(), (versions(&state.mvcc).len(), 4));
     let other = cluster("two");
-    let restored = contents.into_state(&other).expect("it was a state");
+    let restored = contents.into_state(&other).expect("the contents are a valid state");
     assert_eq!(versions(&restored.mvcc), versions(&state.mvcc));
     assert_eq!(restored.mvcc.hash(), state.mvcc.hash());
     assert_eq!(restored.alarms, state.alarms);
@@ -130,24 +130,25 @@ fn a_state_comes_back_as_the_first_of_another_cluster() {
     assert_eq!(restored.applied, (1, 1));
 }
 
-/// Leases are written 1,024 at a time, those with negative ids last: a step may end among either, or between them.
+/// Leases are written 1,024 at a time, with negative IDs last. A step may end within either group or between
+/// them.
 #[test]
-fn every_lease_is_in_a_backup_once_wherever_a_step_ends() {
+fn backup_has_every_lease_across_step_boundaries() {
     for (positive, negative) in [(2500, 0), (0, 2500), (1023, 3), (1024, 1024), (1025, 3)] {
         let mut state = State::first(&cluster("one"));
         let ids: Vec<LeaseId> = (-negative..0).chain(1..=positive).map(LeaseId).collect();
         for id in &ids {
             state.leases.grant(*id, 100).expect("a new id");
         }
-        let contents = read(&file(&state, 1)).expect("it was just written");
-        let restored = contents.into_state(&cluster("two")).expect("it was a state");
+        let contents = read(&file(&state, 1)).expect("the export is valid");
+        let restored = contents.into_state(&cluster("two")).expect("the contents are a valid state");
         let leases = restored.leases.view();
         assert!(leases.iter().map(|lease| lease.id).eq(ids), "{positive} positive, {negative} negative");
     }
 }
 
 #[test]
-fn memory_that_changed_is_noticed_while_a_backup_is_made() {
+fn export_detects_memory_corruption() {
     let damage = |change| {
         let mut view = state().view();
         view.store_hash ^= change;
@@ -161,18 +162,18 @@ fn memory_that_changed_is_noticed_while_a_backup_is_made() {
 }
 
 #[test]
-fn what_a_compaction_has_not_forgotten_yet_makes_no_difference() {
+fn export_is_independent_of_compaction_progress() {
     let (early, mut late) = (state(), state());
     while late.mvcc.compact_slice(1) {}
     assert_eq!(file(&early, 4096), file(&late, 4096));
 }
 
 #[test]
-fn a_revision_moved_on_is_compacted_and_written_on_from() {
+fn bumped_revision_is_compacted_and_accepts_writes() {
     let state = state();
-    let mut contents = read(&file(&state, 4096)).expect("it was just written");
-    contents.bump(1_000_000).expect("far from the end");
-    let mut restored = contents.into_state(&cluster("two")).expect("it was a state");
+    let mut contents = read(&file(&state, 4096)).expect("the export is valid");
+    contents.bump(1_000_000).expect("the revision does not overflow");
+    let mut restored = contents.into_state(&cluster("two")).expect("the contents are a valid state");
     let bumped = state.mvcc.revision() + 1_000_000;
     assert_eq!((restored.mvcc.revision(), restored.mvcc.compacted_revision()), (bumped, bumped));
     let live = |store: &Store| store.current().records().filter(|record| !record.is_tombstone()).count();
@@ -180,15 +181,15 @@ fn a_revision_moved_on_is_compacted_and_written_on_from() {
     let mut write = restored.mvcc.write();
     write.put(b"new", b"", LeaseId(0));
     write.finish();
-    // And again, from what was restored.
-    let again = read(&file(&restored, 4096)).expect("it was just written");
+    // Export and import the restored state again.
+    let again = read(&file(&restored, 4096)).expect("the export is valid");
     assert_eq!((again.revision(), again.compacted_revision()), (bumped + 1, bumped));
     assert_eq!(again.into_state(&cluster("two")).expect("a state").mvcc.hash(), restored.mvcc.hash());
-    assert!(read(&file(&state, 4096)).expect("as above").bump(u64::MAX).is_err());
+    assert!(read(&file(&state, 4096)).expect("the export is valid").bump(u64::MAX).is_err());
 }
 
 #[test]
-fn what_cannot_be_carried_over_is_refused() {
+fn newer_or_foreign_file_is_rejected() {
     let of = |major, minor| {
         let state = State { version: Release { major, minor }, ..state() };
         read(&file(&state, 4096)).map(|_| ())
@@ -222,7 +223,7 @@ fn invalid_permissions_are_dropped_and_an_empty_password_stays_changeable() {
     let contents = read(&file(&State { auth, ..state() }, 4096)).expect("a good file");
     assert_eq!(contents.dropped().len(), 3);
     assert_eq!(contents.dropped()[0], r#"role "r", type 2, key "", range end "\x00""#);
-    let restored = contents.into_state(&cluster("two")).expect("it was a state").auth;
+    let restored = contents.into_state(&cluster("two")).expect("the contents are a valid state").auth;
     assert_eq!(
         restored.kept_roles().flat_map(|role| role.permissions).collect::<Vec<_>>(),
         [permission(("a", ""))]
@@ -231,32 +232,32 @@ fn invalid_permissions_are_dropped_and_an_empty_password_stays_changeable() {
 }
 
 #[test]
-fn a_lease_has_an_id_and_a_ttl() {
+fn lease_requires_id_and_ttl() {
     let read = |value: &[u8]| import::lease(value).map(|lease| lease.remaining_ttl_secs);
     assert_eq!(read(b"\x08\x07\x10\x0a\x18\x04"), Ok(Some(4)));
     assert_eq!(read(b"\x08\x07\x10\x01"), Ok(None));
-    assert_eq!(read(b"\x08\x07\x10\x0a\x18\x0b"), Ok(None), "more is left than there was");
+    assert_eq!(read(b"\x08\x07\x10\x0a\x18\x0b"), Ok(None), "the remaining TTL exceeds the granted TTL");
     assert_eq!(read(b"\x08\x07"), Err("lease 7 has an invalid TTL of 0 s".to_owned()));
     assert_eq!(read(b"\x10\x0a"), Err("lease 0 has an invalid TTL of 10 s".to_owned()));
 }
 
 #[test]
-fn a_member_goes_on_where_nothing_is_missing() {
+fn member_resumes_only_if_no_request_is_missing() {
     let several = read(&file(&state(), 4096)).expect("a good file");
     assert_eq!(several.check_can_go_on(0), Ok(()), "as etcdutl restores it");
-    let refusal = several.check_can_go_on(7).expect_err("the others may have more");
+    let refusal = several.check_can_go_on(7).expect_err("other members may have applied more");
     assert!(refusal.contains("a cluster of 2 members"), "{refusal}");
 
     let alone = InitialCluster::new("one", [vec!["http://a:2380".to_owned()]]);
     let alone = State { applied: (1234, 5), ..State::first(&alone) };
     let alone = read(&file(&alone, 4096)).expect("a good file");
-    assert_eq!(alone.check_can_go_on(1234), Ok(()), "stopped in order");
+    assert_eq!(alone.check_can_go_on(1234), Ok(()), "a clean shutdown");
     let refusal = alone.check_can_go_on(1235).expect_err("a request is only in the log");
     assert!(refusal.contains("not shut down cleanly"), "{refusal}");
 }
 
 #[test]
-fn the_hash_of_a_file_is_of_the_state_and_not_of_its_place_in_a_log() {
+fn file_hash_ignores_log_position() {
     let hash = |state: &State, looks_max| {
         let mut hash = FileHash::begin(state.view());
         loop {
@@ -268,7 +269,7 @@ fn the_hash_of_a_file_is_of_the_state_and_not_of_its_place_in_a_log() {
     let state = state();
     let found = hash(&state, usize::MAX);
     assert_eq!(hash(&state, 3), found, "in pieces");
-    assert_eq!(hash(&State { applied: (9999, 9), ..state.clone() }, 100), found, "elsewhere in a log");
+    assert_eq!(hash(&State { applied: (9999, 9), ..state.clone() }, 100), found, "at another log position");
     let mut other = state.clone();
     other.alarms.clear();
     assert_ne!(hash(&other, 100), found);

@@ -1,4 +1,4 @@
-//! Users, roles and permissions, as etcd keeps them: three buckets, of flags, of roles and of users by name.
+//! etcd's three auth buckets, which hold the flags, the roles and the users.
 
 use super::Entry;
 use super::protobuf::{self, Role, User, UserAddOptions};
@@ -7,7 +7,7 @@ use crate::request::{Access, Permission, Secret};
 use bytes::Bytes;
 use prost::Message;
 
-/// The bucket `auth`: whether callers are held to what was granted, and how often that was changed.
+/// The `auth` bucket: whether authentication is enabled, and the auth revision.
 pub(super) fn flags(auth: &Auth) -> Vec<Entry> {
     vec![
         (b"authEnabled".to_vec(), vec![u8::from(auth.is_enabled())]),
@@ -15,7 +15,7 @@ pub(super) fn flags(auth: &Auth) -> Vec<Entry> {
     ]
 }
 
-/// The bucket `authRoles`: `authpb.Role` by name.
+/// The `authRoles` bucket: `authpb.Role` by name.
 pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
     let roles = auth.kept_roles().map(|KeptRole { name, permissions }| {
         let encode = |Permission { access, key, range_end }| protobuf::Permission {
@@ -30,7 +30,7 @@ pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
     roles.collect()
 }
 
-/// The bucket `authUsers`: `authpb.User` by name.
+/// The `authUsers` bucket: `authpb.User` by name.
 pub(super) fn users(auth: &Auth) -> Vec<Entry> {
     let users = auth.kept_users().map(|KeptUser { name, password, roles }| {
         let user = User {
@@ -44,7 +44,7 @@ pub(super) fn users(auth: &Auth) -> Vec<Entry> {
     users.collect()
 }
 
-/// What is read of the three buckets.
+/// The decoded contents of the three buckets.
 #[derive(Debug, Default)]
 pub(super) struct ReadUsers {
     enabled: bool,
@@ -55,7 +55,7 @@ pub(super) struct ReadUsers {
 }
 
 impl ReadUsers {
-    /// An entry of the bucket `auth`.
+    /// Decodes an entry of the `auth` bucket.
     pub(super) fn flag(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         match key {
             b"authEnabled" => self.enabled = value == [1],
@@ -68,7 +68,7 @@ impl ReadUsers {
         Ok(())
     }
 
-    /// An entry of the bucket `authRoles`.
+    /// Decodes an entry of the `authRoles` bucket.
     pub(super) fn role(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let (name, mut permissions) = (text("role", key)?, Vec::new());
         for permission in protobuf::decode::<Role>(value)?.permissions {
@@ -82,7 +82,7 @@ impl ReadUsers {
         Ok(())
     }
 
-    /// An entry of the bucket `authUsers`.
+    /// Decodes an entry of the `authUsers` bucket.
     pub(super) fn user(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let User { password_hash, roles, options, .. } = protobuf::decode(value)?;
         let roles = roles.iter().map(|role| text("role of a user", role)).collect::<Result<_, _>>()?;
@@ -93,15 +93,14 @@ impl ReadUsers {
         Ok(())
     }
 
-    /// All of it.
     pub(super) fn into_auth(self) -> Auth {
         let ReadUsers { enabled, revision, roles, users, .. } = self;
-        // A file of an etcd that never had users need not say.
+        // The revision may be absent if etcd never had users.
         Auth::kept(enabled, revision.unwrap_or(1).max(1), roles, users)
     }
 }
 
-/// `authpb.Permission`, or the description of an invalid one.
+/// Converts an `authpb.Permission`, or returns a description of it if it is invalid.
 fn permission_of(stored: protobuf::Permission) -> Result<Permission, String> {
     let protobuf::Permission { access, key, range_end } = stored;
     let description =

@@ -4,7 +4,7 @@ use super::{ImportError, key_bucket};
 use crate::bbolt::{Bucket, Reader, Source};
 use crate::mvcc::RecordRef;
 
-/// The versions of a file.
+/// Looks up versions in a file's `key` bucket.
 #[derive(Debug)]
 pub struct ValueLookup<S> {
     file: Reader<S>,
@@ -21,7 +21,7 @@ impl<S: Source> ValueLookup<S> {
         Ok(ValueLookup { file, versions })
     }
 
-    /// The loaded form of a stub. `None` unless the file has a value at its revision, with its hash.
+    /// Loads the value of a stub. `None` unless the file has a value with the stub's revision and hash.
     ///
     /// # Errors
     /// The file is damaged.

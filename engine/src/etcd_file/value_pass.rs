@@ -1,4 +1,5 @@
-//! The second pass over a file that is too large for memory. The first pass, `Contents::read_paged`, builds the index.
+//! The second pass over a file that is too large for memory. The first pass, `Contents::read_paged`, builds
+//! the index.
 
 use super::{ImportError, key_bucket};
 use crate::bbolt::{Reader, Source};
