@@ -1,4 +1,4 @@
-//! What a follower asks its leader of a lease, and what it is told: bodies of frames.
+//! Frame bodies for the lease requests that followers forward to the leader, and for their responses.
 
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::ids::LeaseId;
@@ -87,7 +87,8 @@ pub(super) fn lease_response(
     }
 }
 
-/// A new error needs a code here; a code is never given twice. Earlier releases had 19 and 26 and never sent them.
+/// Every new error needs a code here, and codes are never reused. Earlier releases defined 19 and 26 but
+/// never sent them.
 pub(super) fn error_code(error: RequestError) -> u8 {
     match error {
         RequestError::EmptyKey => 1,

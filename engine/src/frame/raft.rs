@@ -1,4 +1,4 @@
-//! One of raft's messages, as a frame's body.
+//! Encodes and decodes a Raft message as a frame body.
 
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::raft::{RaftMessage, RaftMessageKind, fields};

@@ -77,7 +77,7 @@ fn bodies() -> Vec<PeerBody> {
 }
 
 #[test]
-fn every_message_comes_back() {
+fn every_message_round_trips() {
     for body in bodies() {
         let message = frame(body);
         let decoded = decode(encode(&message, CLUSTER).into(), CLUSTER, ME);
@@ -85,9 +85,9 @@ fn every_message_comes_back() {
     }
 }
 
-/// Room that is made too small is made again, and all that was written is copied.
+/// An undersized buffer would be reallocated, which copies everything written so far.
 #[test]
-fn a_frame_finds_the_room_it_needs_and_little_more() {
+fn encode_preallocates_close_to_frame_size() {
     let data = || Bytes::from(vec![7; 100]);
     let entry = LogEntry { term: 2, index: 4, kind: EntryKind::Commands, data: data() };
     let raft = RaftMessage { entries: vec![entry; 100], ..RaftMessage::default() };
@@ -98,19 +98,19 @@ fn a_frame_finds_the_room_it_needs_and_little_more() {
     for body in all {
         let bytes = encode(&frame(body.clone()), CLUSTER);
         let room = bytes.len()..bytes.len() + 300;
-        assert!(room.contains(&bytes.capacity()), "room of {} for {room:?}: {body:?}", bytes.capacity());
+        assert!(room.contains(&bytes.capacity()), "capacity {} not in {room:?}: {body:?}", bytes.capacity());
     }
 }
 
 #[test]
-fn codes_are_given_once() {
+fn error_codes_are_unique() {
     let mut codes: Vec<u8> = RequestError::ALL.iter().map(|error| error_code(*error)).collect();
     codes.sort_unstable();
     assert!(codes.windows(2).all(|pair| pair[0] < pair[1]), "{codes:?}");
 }
 
 #[test]
-fn a_frame_cut_short_anywhere_is_refused() {
+fn truncated_frame_is_rejected() {
     for body in bodies() {
         let bytes = encode(&frame(body), CLUSTER);
         for length in 0..bytes.len() {
@@ -121,7 +121,7 @@ fn a_frame_cut_short_anywhere_is_refused() {
 }
 
 #[test]
-fn a_bit_flipped_anywhere_is_noticed() {
+fn every_bit_flip_is_detected() {
     for body in bodies() {
         let bytes = encode(&frame(body), CLUSTER);
         for bit in 0..bytes.len() * 8 {
@@ -133,8 +133,8 @@ fn a_bit_flipped_anywhere_is_noticed() {
 }
 
 #[test]
-fn fields_that_lie_under_a_right_checksum_are_refused() {
-    // What a faulty release could send: every byte of the body overwritten, the checksum made right again.
+fn corrupt_fields_with_valid_checksum_are_handled_safely() {
+    // Simulate a buggy sender: overwrite each byte of the body in turn, and recompute the checksum.
     for body in bodies() {
         let bytes = encode(&frame(body), CLUSTER);
         for at in 41..bytes.len() - 4 {
@@ -142,7 +142,8 @@ fn fields_that_lie_under_a_right_checksum_are_refused() {
             wrong[at] = 0xff;
             let checksum = crc32c::crc32c(&wrong);
             wrong.put_u32_field(checksum);
-            // Neither a panic nor an allocation of 4 GiB; what decodes must encode to the same bytes.
+            // Decoding must not panic or allocate 4 GiB. If it succeeds, the message must encode to the same
+            // bytes.
             if let Ok(message) = decode(Bytes::from(wrong.clone()), CLUSTER, ME) {
                 assert_eq!(encode(&message, CLUSTER), wrong, "byte {at}");
             }
@@ -173,7 +174,7 @@ fn errors_name_both_sides() {
 
 /// If this fails, the layout changed and needs a new frame version.
 #[test]
-fn frames_have_the_bytes_of_1cb1e23() {
+fn frame_encoding_matches_1cb1e23() {
     let bytes: Vec<u8> = bodies().into_iter().flat_map(|body| encode(&frame(body), CLUSTER)).collect();
     assert_eq!(format!("{:x}", twox_hash::XxHash3_128::oneshot(&bytes)), "2d49ac84265482509fee67ea95c642b9");
 }

@@ -1,4 +1,4 @@
-//! A data directory in memory: one segment of the log, in the bytes that a file would hold, and snapshots.
+//! An in-memory data directory: one encoded WAL segment, and snapshots.
 
 use super::files::{MemoryFiles, write_manifest};
 use super::{read_snapshot, write_snapshot};
@@ -15,13 +15,14 @@ use crate::wal::{
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What a crash leaves. All of it is of its member's own making: what cannot be read back is a bug, and panics.
+/// The data that survives a crash. The member wrote all of it, so any error in reading it is a bug, and
+/// panics.
 #[derive(Clone, Debug)]
 pub struct MemoryDisk {
     log: Vec<u8>,
     chain: Chain,
     tail: LogTail,
-    /// By index. They are manifests if there are `files`.
+    /// Keyed by index. They are manifests if `files` is set.
     snapshots: BTreeMap<u64, Vec<u8>>,
     /// `None` for a resident store.
     pub(super) files: Option<MemoryFiles>,
@@ -29,7 +30,7 @@ pub struct MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// With this snapshot and nothing else.
+    /// Creates a disk that holds only this snapshot.
     pub(super) fn new(
         config: &Config,
         meta: &SnapshotMeta,
@@ -52,7 +53,7 @@ impl MemoryDisk {
         disk
     }
 
-    /// This state takes the place of all that is there.
+    /// Installs a snapshot of this state, which supersedes the log.
     pub(super) fn install(&mut self, meta: &SnapshotMeta, state: &State) {
         let mut file = write_snapshot(meta.clone(), state.view());
         if self.files.is_some() {
@@ -76,7 +77,7 @@ impl MemoryDisk {
         Ok((state, manifest))
     }
 
-    /// Writes records. A member's term never goes back, and within a term its vote stays.
+    /// Appends records. Asserts that the term never decreases, and that the vote never changes within a term.
     pub(super) fn append(&mut self, records: &[LogRecord]) {
         for record in records {
             let before = self.tail.hard_state;
@@ -90,12 +91,12 @@ impl MemoryDisk {
         encode_batch(&mut self.chain, records, synced, &mut self.log);
     }
 
-    /// Keeps the file of a snapshot.
+    /// Stores a snapshot file.
     pub(super) fn keep_snapshot(&mut self, index: u64, bytes: Vec<u8>) {
         self.snapshots.insert(index, bytes);
     }
 
-    /// Reads everything back, as a member that starts does.
+    /// Recovers the state and the log, as a member does at startup.
     pub(crate) fn recover(&self, config: &Config) -> Recovered {
         let Config { cluster, member, incarnation, .. } = *config;
         let expected = ExpectedSegment { cluster, member, incarnation, number: 1, previous: None };

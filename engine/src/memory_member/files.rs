@@ -1,4 +1,5 @@
-//! The value files and index runs of a paged store, in memory. This does synchronously what the server's `ValueStore` does.
+//! The value files and index runs of a paged store, in memory. This does synchronously what the server's
+//! `ValueStore` does.
 
 use crate::mvcc::RecordRef;
 use crate::raft::SnapshotMeta;
@@ -41,7 +42,7 @@ impl MemoryFiles {
         missing.finish()
     }
 
-    /// `bytes` are the values of the stubs among `records`, back to back.
+    /// `bytes` are the concatenated values of the stubs in `records`.
     fn write_values(&mut self, records: &[RecordRef], mut bytes: Vec<u8>) -> Vec<ValueFile> {
         if bytes.is_empty() {
             return Vec::new();

@@ -16,8 +16,8 @@ use crate::time::Time;
 
 #[doc(hidden)]
 impl MemoryMember {
-    /// Like `new`, with the paged store. Effects are returned with their values loaded, but the engine's own state has
-    /// stubs: read those through `loaded` or `resident_state`.
+    /// Like `new`, with the paged store. Effects are returned with their values loaded, but the engine's own
+    /// state has stubs: read those through `loaded` or `resident_state`.
     pub fn paged(config: Config, meta: &SnapshotMeta, state: &State, limits: Limits) -> MemoryMember {
         let disk = MemoryDisk::new(&config, meta, state, Some(MemoryFiles::default()));
         MemoryMember { setup: Setup { limits, ..Setup::default() }, ..MemoryMember::with_disk(config, disk) }
@@ -33,7 +33,8 @@ impl MemoryMember {
         !self.loads.is_empty() || !self.compares.is_empty()
     }
 
-    /// Completes the oldest slice of compares, or else the oldest read of values for apply. Returns false if there is none.
+    /// Completes the oldest slice of compares, or else the oldest read of values for apply. Returns false if
+    /// there is none.
     pub fn finish_load(&mut self, now: Time) -> bool {
         if let Some((id, mut evaluation)) = self.compares.pop_front() {
             if let Some(missing) = evaluation.advance() {

@@ -1,8 +1,9 @@
 //! Maps a [`Message`] to and from the frames that every release knows (docs/data-format.md).
 //!
-//! Earlier releases close the connection on an unknown kind of frame. Newer kinds therefore travel as a `CancelForward` of a boot
-//! that cannot exist, which those releases ignore. Its first number is a tag, and numbers that a later release appends are ignored.
-//! A roster travels as a `Forward`, because no commands are ever forwarded to a witness.
+//! Earlier releases close the connection on an unknown kind of frame. Newer kinds therefore travel as a
+//! `CancelForward` of a boot that cannot exist, which those releases ignore. Its first number is a tag, and
+//! numbers that a later release appends are ignored. A roster travels as a `Forward`, because no commands are
+//! ever forwarded to a witness.
 
 use super::PeerBody;
 use super::message::{Claim, Message, Probe, Protocol, Report, Standing};
@@ -10,7 +11,7 @@ use crate::history::History;
 use crate::ids::{LeaseId, MemberId};
 use crate::time::Time;
 
-/// No member starts this often.
+/// No member reaches this boot number.
 const RESERVED_BOOT: u32 = u32::MAX;
 
 const PROBE: u64 = 1;
@@ -63,7 +64,7 @@ impl From<Message> for PeerBody {
 }
 
 impl Message {
-    /// `None` for a message that this release does not know.
+    /// Returns `None` for a message that this release does not recognize.
     pub(crate) fn decode(body: PeerBody, recipient: MemberId) -> Option<Message> {
         match body {
             PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } => from_numbers(&numbers),
@@ -78,7 +79,7 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
     let flag = |place: usize| number(place) != 0;
     let revision = |place: usize| i64::try_from(number(place)).ok().filter(|revision| *revision > 0);
     let list = |place: usize| numbers.iter().skip(place + 1).take(number(place) as usize).copied();
-    // Release c29e6e2c sends no level.
+    // Release c29e6e2c sends no protocol level.
     let protocol =
         |place: usize, supports_witness: bool| Protocol(number(place).max(supports_witness.into()));
     Some(match *numbers {
@@ -117,7 +118,7 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
     })
 }
 
-/// A claim is no `Message`, because it is also accepted from a sender whose other messages are rejected.
+/// A claim is not a `Message`, because it is also accepted from a sender whose other messages are rejected.
 impl PeerBody {
     pub(crate) fn claim(claim: &Claim, is_reply: bool) -> PeerBody {
         let head =
@@ -125,7 +126,7 @@ impl PeerBody {
         PeerBody::health(head.into_iter().chain(claim.history.to_numbers()).collect())
     }
 
-    /// With whether it is a reply.
+    /// Decodes a claim, and whether it is a reply.
     pub(crate) fn as_claim(&self) -> Option<(Claim, bool)> {
         let PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } = self else { return None };
         let [CLAIM, is_reply, has_quorum, other, last_write_index, ref history @ ..] = numbers[..] else {
@@ -148,7 +149,7 @@ impl PeerBody {
 /// For the transport, the simulator and the fuzzers, which see only frames.
 #[doc(hidden)]
 impl PeerBody {
-    /// A tagged message, whether valid or not.
+    /// Builds a tagged message from raw numbers, without validating them.
     pub fn health(numbers: Vec<u64>) -> PeerBody {
         PeerBody::CancelForward { boot: RESERVED_BOOT, numbers }
     }
@@ -161,7 +162,7 @@ impl PeerBody {
         matches!(self, PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } if numbers.first() == Some(&CLAIM))
     }
 
-    /// Its attempt and term.
+    /// Returns the attempt and term, if this is a `ReadIndexInTerm`.
     pub fn as_read_index_in_term(&self) -> Option<(u64, u64)> {
         let PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } = self else { return None };
         let Message::ReadIndexInTerm { attempt, term } = from_numbers(numbers)? else { return None };
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_messages_of_c29e6e2c_keep_their_encoding() {
+    fn messages_of_c29e6e2c_keep_their_encoding() {
         let (at, protocol) = (Time::from_ms(7), Protocol::WITNESS);
         let probe = Probe { sent_at: at, protocol, needed_after: 40, leader_term: 9, ..Probe::default() };
         let report =
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forward_is_a_roster_only_at_a_witness() {
+    fn forward_decodes_as_roster_only_on_witness() {
         let (roster, forward) = (Message::Roster(vec!["a".into()]), PeerBody::Forward(vec!["a".into()]));
         assert_eq!(PeerBody::from(roster.clone()), forward);
         assert_eq!(Message::decode(forward.clone(), DATA_MEMBER.to_witness()), Some(roster));

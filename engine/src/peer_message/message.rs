@@ -20,16 +20,18 @@ pub(crate) enum Message {
     /// The sender holds the leases of a restored cluster, except these.
     StandbyHolding(Vec<LeaseId>),
     StandbyEnded,
-    /// For a witness: the pieces of a snapshot that has only the members.
+    /// For a witness: the chunks of a snapshot that contains only the membership.
     Roster(Vec<Bytes>),
 }
 
-/// Which messages and rules a member knows. The cluster version cannot tell, because it is etcd's.
+/// The level of messages and rules that a member supports. The cluster version cannot express this, because
+/// it is etcd's version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Protocol(pub(super) u64);
 
 impl Protocol {
-    /// Release c29e6e2c: all kinds above, witnesses and replacements. Earlier releases send no probes or reports.
+    /// Release c29e6e2c: all kinds above, witnesses and replacements. Earlier releases send no probes or
+    /// reports.
     pub(crate) const WITNESS: Protocol = Protocol(1);
     /// Release 0.1.1: reports name unreachable members.
     pub(crate) const CURRENT: Protocol = Protocol(2);
@@ -43,11 +45,11 @@ pub(crate) struct Probe {
     pub(crate) protocol: Protocol,
     /// Some member still needs the entries after this index.
     pub(crate) needed_after: u64,
-    /// The leader may hand over, so the others should measure their links.
+    /// The leader is considering a handover, so the other members should measure their links.
     pub(crate) wants_links: bool,
-    /// The voters with free disk space are no quorum.
+    /// The voters with free disk space do not form a quorum.
     pub(crate) is_quorum_full: bool,
-    /// The term in which the sender accepts `ReadIndexInTerm`, or 0 if it does not lead.
+    /// The term in which the sender accepts `ReadIndexInTerm`, or 0 if it is not the leader.
     pub(crate) leader_term: u64,
     pub(crate) all_support_witness: bool,
     pub(crate) is_degraded: bool,
@@ -55,7 +57,7 @@ pub(crate) struct Probe {
     pub(crate) needed_revision: Option<i64>,
 }
 
-/// How well a member could lead.
+/// A member's response to a probe, which describes its fitness to lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     /// The probe's `sent_at`.
@@ -66,43 +68,43 @@ pub(crate) struct Report {
     pub(crate) is_full: bool,
     /// A disk operation is overdue.
     pub(crate) is_stalled: bool,
-    /// It handed leadership over recently.
+    /// The member recently handed over leadership.
     pub(crate) is_resting: bool,
-    /// It has measured good links to a quorum.
+    /// The member has measured good links to a quorum.
     pub(crate) has_good_links: bool,
-    /// Some of its values cannot be read.
+    /// Some of the member's values cannot be read.
     pub(crate) is_damaged: bool,
     /// `--leader-priority`.
     pub(crate) priority: u64,
-    /// The members that do not answer its probes. Empty unless it is measuring its links.
+    /// The members that do not respond to its probes. Empty unless it is measuring its links.
     pub(crate) unreachable: Vec<MemberId>,
     /// Its boot count, from release 0.1.1 on.
     pub(crate) boot: Option<u32>,
-    /// NOSPACE is raised, but it is well below its limits. Releases before 0.1.2 never say so.
+    /// NOSPACE is raised, but the member is well below its limits. Releases before 0.1.2 never set this.
     pub(crate) has_clear_room: bool,
     /// The first revision that one of its lagging watchers needs.
     pub(crate) needed_revision: Option<i64>,
 }
 
-/// What one member tells another about itself.
+/// A member's description of its own history, sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
-    /// Committed.
+    /// The sender's committed history.
     pub(crate) history: History,
-    /// It hears a leader, which has committed an entry of its term.
+    /// Whether the sender is in contact with a leader that has committed an entry of its term.
     pub(crate) has_quorum: bool,
-    /// No later entry of the history is a client's.
+    /// The history has no client writes after this index.
     pub(crate) last_write_index: u64,
-    /// What this history records of the other member.
+    /// The recipient's status in the sender's history.
     pub(crate) other: Standing,
 }
 
-/// What a history records of a member.
+/// A member's status in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It is a member, with this data directory or with none yet.
+    /// A member with this data directory, or with none registered yet.
     Member = 0,
-    /// It is a member, with another data directory.
+    /// A member with a different data directory.
     OtherDirectory = 1,
     Removed = 2,
     NeverAdded = 3,

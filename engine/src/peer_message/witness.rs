@@ -1,4 +1,4 @@
-//! What a witness may send. Any other message would let it read or change data.
+//! Restricts the messages that a witness may send. Any other message would let it read or change data.
 
 use super::Message::{self, Plain};
 use super::{PeerBody, PeerMessage};
@@ -7,7 +7,7 @@ use crate::raft::RaftMessageKind::{AppendResponse, HeartbeatResponse, PreVoteRes
 use bytes::Bytes;
 
 impl PeerMessage {
-    /// Whether it is from a witness, but only a data member may send it.
+    /// Whether a witness sent a message that only data members may send.
     #[doc(hidden)]
     pub fn exceeds_witness_role(&self) -> bool {
         self.from.is_witness()
@@ -18,7 +18,8 @@ impl PeerMessage {
     fn suits_witness(&self, message: &Message) -> bool {
         let is_harmless =
             |bytes: &Bytes| match command::decode(bytes.clone()).map(|proposal| proposal.command) {
-                // Clients that sync their endpoints would send it their requests.
+                // If a witness published client URLs, clients that sync their endpoints would send requests
+                // to it.
                 Ok(Command::Attributes(own)) => own.id == self.from && own.client_urls.is_empty(),
                 Ok(Command::AlarmActivate(_)) => true,
                 _ => false,
