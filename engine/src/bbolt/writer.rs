@@ -47,13 +47,13 @@ impl Pages {
 #[derive(Debug)]
 pub struct TreeWriter {
     /// The page that is being filled on each level, leaves first.
-    levels: Vec<Filling>,
+    levels: Vec<PageBuilder>,
     last_key: Vec<u8>,
 }
 
 /// A page that is being filled.
 #[derive(Debug)]
-struct Filling {
+struct PageBuilder {
     kind: u16,
     elements: Vec<Element>,
     first_key: Vec<u8>,
@@ -74,7 +74,7 @@ struct Element {
 
 impl Default for TreeWriter {
     fn default() -> TreeWriter {
-        TreeWriter { levels: vec![Filling::new(kind::LEAF)], last_key: Vec::new() }
+        TreeWriter { levels: vec![PageBuilder::new(kind::LEAF)], last_key: Vec::new() }
     }
 }
 
@@ -132,7 +132,7 @@ impl TreeWriter {
         let first_key = std::mem::take(&mut self.levels[level].first_key);
         let below = self.levels[level].write(pages);
         if self.levels.len() == level + 1 {
-            self.levels.push(Filling::new(kind::BRANCH));
+            self.levels.push(PageBuilder::new(kind::BRANCH));
         }
         if !self.levels[level + 1].has_room(first_key.len()) {
             self.write(pages, level + 1);
@@ -142,9 +142,9 @@ impl TreeWriter {
     }
 }
 
-impl Filling {
-    fn new(kind: u16) -> Filling {
-        Filling {
+impl PageBuilder {
+    fn new(kind: u16) -> PageBuilder {
+        PageBuilder {
             kind,
             elements: Vec::new(),
             first_key: Vec::new(),
@@ -175,7 +175,7 @@ impl Filling {
 
     /// Writes this page and starts the next. Returns the ID of the written page.
     fn write(&mut self, pages: &mut Pages) -> u64 {
-        let filling = std::mem::replace(self, Filling::new(self.kind));
+        let filling = std::mem::replace(self, PageBuilder::new(self.kind));
         let count = filling.bytes.div_ceil(PAGE_BYTES);
         let page = pages.next;
         pages.next += count as u64;

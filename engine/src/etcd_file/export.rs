@@ -20,7 +20,7 @@ const LOOKS_AT_ONCE: usize = 1024;
 /// A step ends once this much output is buffered.
 const WAITING_BYTES: usize = 64 * 1024;
 /// The number of leases written per step.
-fn leases_at_once() -> usize {
+fn leases_per_step() -> usize {
     tunable!(BackupStepLeases, 1024)
 }
 
@@ -206,14 +206,14 @@ impl Pass {
     /// Writes a batch of leases. Returns true once all are written.
     fn some_leases(&mut self, state: &StateView) -> bool {
         let mut written = 0;
-        for lease in leases_from(state, self.last_lease).take(leases_at_once()) {
+        for lease in leases_from(state, self.last_lease).take(leases_per_step()) {
             let value = lease_value(lease);
             let key = lease.id.0.to_be_bytes();
             self.tree.put(&mut self.pages, &key, value.len(), |out| out.extend_from_slice(&value));
             self.last_lease = Some(lease.id);
             written += 1;
         }
-        written < leases_at_once()
+        written < leases_per_step()
     }
 }
 

@@ -10,7 +10,7 @@ use crate::state::StateView;
 use crc32c::crc32c_append;
 
 /// The keys of the `meta` bucket that hold the log position.
-const PLACE_IN_LOG: [&[u8]; 2] = [b"consistent_index", b"term"];
+const LOG_POSITION_KEYS: [&[u8]; 2] = [b"consistent_index", b"term"];
 
 /// A hash that is computed in steps, whose size the caller chooses.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl FileHash {
             }
             Content::Small(small) => {
                 let entries = small_buckets::entries(*small, &self.state);
-                let entries = entries.iter().filter(|(key, _)| !PLACE_IN_LOG.contains(&key.as_slice()));
+                let entries = entries.iter().filter(|(key, _)| !LOG_POSITION_KEYS.contains(&key.as_slice()));
                 entries.for_each(|(key, value)| add(key, value));
             }
         }

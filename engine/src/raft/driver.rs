@@ -264,7 +264,7 @@ impl Driver {
         }
         let result = self.step_throttled(from, message);
         self.note_role();
-        self.truncate_what_was_pinned();
+        self.truncate_if_pinned();
         result.map_err(|_| StepRefused::NotAMember { kind, from })
     }
 

@@ -5,7 +5,7 @@
 //! those zeros, because a record that proves it to be corruption may be anywhere in it.
 
 use super::checksums::Checksums;
-use super::segment::{BODY_BYTES_MIN, RECORD_HEAD_BYTES, RECORD_MARKER, place_checksum, record};
+use super::segment::{BODY_BYTES_MIN, RECORD_HEAD_BYTES, RECORD_MARKER, position_checksum, record};
 use super::{Chain, ExpectedSegment, HEADER_BYTES, SegmentContents, SegmentHeader, WalError, read_header};
 use crate::raft::LogRecord;
 use bytes::Bytes;
@@ -261,7 +261,7 @@ fn framed(rest: &[u8], left: usize, length: usize) -> Result<Framed, String> {
 fn next_record(rest: &[u8], framed: &Framed, chain: &Chain) -> Result<(Bytes, Chain), String> {
     let Framed { length, previous, checksum, end } = *framed;
     let body = &rest[RECORD_HEAD_BYTES..end];
-    let place = place_checksum(chain.segment, chain.end_offset, length, previous);
+    let place = position_checksum(chain.segment, chain.end_offset, length, previous);
     let found = crc32c::crc32c_append(place, body);
     if found != checksum {
         return Err(format!("checksum {checksum:#010x} expected, {found:#010x} found"));
@@ -330,7 +330,7 @@ impl Iterator for IntactRecords<'_> {
             self.at = at + 1;
             let Ok(found) = framed(&self.bytes[at..], self.length - at, self.length) else { continue };
             let (offset, body) = (origin + at as u64, at + RECORD_HEAD_BYTES..at + found.end);
-            let place = place_checksum(segment, offset, found.length, found.previous);
+            let place = position_checksum(segment, offset, found.length, found.previous);
             let checksums = self.checksums.get_or_insert_with(|| Checksums::new(self.bytes));
             if checksums.append(place, body.start, body.end) == found.checksum {
                 self.at = body.end;

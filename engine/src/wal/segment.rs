@@ -86,10 +86,10 @@ pub fn encode_closing(chain: &mut Chain, out: &mut Vec<u8>) {
 
 /// Covers the record's position as well as its content, so that a record is valid only where it was written.
 fn record_checksum(segment: u32, offset: u64, length: u32, previous: u32, body: &[u8]) -> u32 {
-    crc32c::crc32c_append(place_checksum(segment, offset, length, previous), body)
+    crc32c::crc32c_append(position_checksum(segment, offset, length, previous), body)
 }
 
-pub(super) fn place_checksum(segment: u32, offset: u64, length: u32, previous: u32) -> u32 {
+pub(super) fn position_checksum(segment: u32, offset: u64, length: u32, previous: u32) -> u32 {
     let mut head = [0; PLACE_BYTES];
     head[..4].copy_from_slice(&segment.to_le_bytes());
     head[4..12].copy_from_slice(&offset.to_le_bytes());

@@ -72,14 +72,14 @@ fn read(bytes: &[u8], is_last: bool) -> Result<SegmentContents, WalError> {
         let pushed = bytes.chunks(piece_bytes).try_for_each(|piece| reader.push(piece));
         assert_eq!(pushed.and_then(|()| reader.finish()), whole, "in pieces of {piece_bytes} bytes");
         if let Ok(whole) = &whole {
-            assert_eq!(read_as_they_come(bytes, is_last, piece_bytes), whole.records);
+            assert_eq!(read_incrementally(bytes, is_last, piece_bytes), whole.records);
         }
     }
     whole
 }
 
 /// Takes the records after each chunk, as a starting member does.
-fn read_as_they_come(bytes: &[u8], is_last: bool, piece_bytes: usize) -> Vec<LogRecord> {
+fn read_incrementally(bytes: &[u8], is_last: bool, piece_bytes: usize) -> Vec<LogRecord> {
     let mut reader = SegmentReader::new(EXPECTED, is_last, bytes.len());
     let mut records = Vec::new();
     for (place, piece) in bytes.chunks(piece_bytes).enumerate() {

@@ -55,7 +55,7 @@ impl Driver {
                 _ => break,
             }
         }
-        self.drop_who_is_back();
+        self.unpin_caught_up();
     }
 
     fn truncate_to_wal(&mut self, applied: u64) {
@@ -84,7 +84,7 @@ impl Driver {
     }
 
     /// Retries truncation, because a pinned follower may have made progress.
-    pub(super) fn truncate_what_was_pinned(&mut self) {
+    pub(super) fn truncate_if_pinned(&mut self) {
         if !self.pinned.0.is_empty() {
             self.truncate();
         }
@@ -97,7 +97,7 @@ impl Driver {
     }
 
     /// Unpins the members that have resumed replication, once the log is within its limit.
-    fn drop_who_is_back(&mut self) {
+    fn unpin_caught_up(&mut self) {
         if self.raw.store().bytes() > self.log_bytes_max {
             probe!("log_kept_for_snapshot", !self.pinned.0.is_empty());
             return;
