@@ -1,7 +1,7 @@
-//! The baseline: the value of every setting that a shrunk case has unless its failure needs another. Speed is measured
-//! with it, too.
+//! The baseline settings. A shrunk case has these values unless its failure needs others. Speed is also
+//! measured with them.
 //!
-//! Every field is named, so that a new one does not compile before its baseline is given here.
+//! Every field is listed explicitly, so a new field does not compile until it has a baseline here.
 
 use crate::case::{Case, FORMAT};
 use crate::disk::DiskProfile;
@@ -15,13 +15,13 @@ use detcd_engine::config::Config;
 use detcd_engine::ids::{ClusterId, MemberId};
 use std::collections::BTreeMap;
 
-/// Members of a usual cluster.
+/// The size of the baseline cluster.
 const MEMBERS: usize = 3;
-/// Less than the server's: a segment is preallocated, and a simulated disk is in memory.
+/// Smaller than the server's default, because segments are preallocated and simulated disks are in memory.
 const WAL_SEGMENT_BYTES: u64 = 1024 * 1024;
 
 impl Case {
-    /// Three members that nothing disturbs for so long, and about ten operations a second.
+    /// Returns a fault-free case with three members and about ten operations per second, lasting `ends_ms`.
     pub fn standard(seed: u64, ends_ms: u64) -> Case {
         let plan = Plan { faults: Vec::new(), ends_ms, liveness: Liveness::default() };
         let swarm = Swarm {
@@ -61,7 +61,7 @@ impl Case {
 }
 
 impl Swarm {
-    /// Sets every setting to its baseline. Members, clients, the plan, the tier and its cuts stay.
+    /// Resets every setting to its baseline, except the members, clients, plan, tier and the tier's cuts.
     pub(crate) fn reset_to_baseline(&mut self) {
         let clients = std::mem::take(&mut self.load.clients);
         (self.knobs, self.network, self.disk) = (baseline_knobs(), baseline_network(), baseline_disk());
@@ -74,7 +74,7 @@ impl Swarm {
     }
 }
 
-/// A member's own defaults.
+/// Returns the engine's default settings.
 fn baseline_knobs() -> Knobs {
     let config = Config::new(MemberId(1), ClusterId(1));
     Knobs {
@@ -129,7 +129,7 @@ fn baseline_load() -> Load {
         clients: vec![Role::Registers, Role::Registers],
         keys: 4,
         skew: 0,
-        // Two clients ask about ten times a second.
+        // Gives about ten requests per second with two clients.
         think_ms: 50,
         reads_per_million: 300_000,
         deletes_per_million: 50_000,

@@ -16,15 +16,15 @@ pub const ARE_BUILT: bool = cfg!(seeded_bugs);
 pub struct Bug {
     /// Its name on the command line and in case files.
     pub name: &'static str,
-    /// Where it occurred.
+    /// The origin of the bug.
     pub origin: &'static str,
     /// Random seeds must find it within this many runs.
     pub budget: u32,
-    /// What it does.
+    /// A description of the bug.
     pub story: &'static str,
 }
 
-/// The directory of the patches and of what builds them.
+/// Returns the directory with the patches and their build support.
 pub(crate) fn directory() -> PathBuf {
     Path::new(env!("SIM_DIR")).join("seeded-bugs")
 }
@@ -60,7 +60,7 @@ impl Bug {
 /// The seeded bug with this name.
 ///
 /// # Errors
-/// There is none. The message lists the known names.
+/// Fails if no bug has this name. The message lists the known names.
 pub fn named(name: &str) -> Result<&'static Bug, String> {
     let all = all()?;
     all.iter().find(|bug| bug.name == name).ok_or_else(|| {
@@ -72,7 +72,7 @@ pub fn named(name: &str) -> Result<&'static Bug, String> {
 /// Turns a bug on for this thread.
 ///
 /// # Panics
-/// The bug is unknown or this build does not contain it: the run would silently test something else.
+/// Panics if the bug is unknown or not in this build, because the run would silently test something else.
 pub(crate) fn switch_on(name: &str) {
     let bug = named(name).unwrap_or_else(|error| panic!("{error}"));
     #[cfg(seeded_bugs)]
@@ -86,14 +86,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_bug_is_rejected_with_the_known_names() {
+    fn unknown_bug_error_lists_known_names() {
         let text = named("no_such_bug").unwrap_err();
         assert!(text.contains("\"no_such_bug\"") && text.contains("ack_before_sync"), "{text}");
     }
 
     #[test]
     #[should_panic(expected = "this build has no seeded bugs")]
-    fn the_ordinary_build_has_no_seeded_bugs() {
+    fn ordinary_build_has_no_seeded_bugs() {
         switch_on("ack_before_sync");
     }
 }

@@ -1,5 +1,5 @@
-//! A case: the settings and faults of one run, as a file. A seed gives a different run as soon as the drawing changes; a
-//! case stores what was drawn.
+//! A case is the settings and faults of one run, saved as a file. Unlike a seed, it is unaffected by changes
+//! to how settings and faults are drawn.
 //!
 //! ```text
 //!   { "format": 2, "story": "..", "broke": ".." | null, "bug": ".." | null, "reaches": "..", "swarm": { .. } }
@@ -19,41 +19,41 @@ use std::path::{Path, PathBuf};
 
 /// The format that is written. Format 1 is read too.
 pub const FORMAT: u64 = 2;
-/// More are not simulated.
+/// The largest cluster that can be simulated.
 const MEMBERS_MAX: usize = 9;
 /// How many variants of a saved case are searched.
 const VARIANTS: u64 = 300;
-/// Of one name, so many files: beyond that a person should look at them.
+/// The maximum number of saved files with the same base name.
 const ALIKE_MAX: u32 = 1000;
 
-/// One run, but for what is drawn while it goes: that is drawn from the seed in the swarm.
+/// The description of one run. Random choices during the run come from the seed in `swarm`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// `FORMAT`.
+    /// The file format version, `FORMAT`.
     pub format: u64,
-    /// What it is, for the reader.
+    /// A human-readable description.
     #[serde(default)]
     pub story: String,
-    /// The promise that it broke when it was found, by its name; `None` where it kept all.
+    /// The name of the invariant that the case violated when it was found, if any.
     #[serde(default)]
     pub broke: Option<String>,
-    /// The bug that is put in while it runs.
+    /// The seeded bug that is enabled during the run.
     #[serde(default)]
     pub bug: Option<String>,
     /// For a regression case, the probe that marks the state of its bug.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaches: Option<String>,
-    /// While faults are injected each client sends so many requests and then waits for the end; `None` for no limit.
+    /// The maximum number of requests that each client sends while faults are injected; `None` for no limit.
     #[serde(default)]
     pub calls_max: Option<u64>,
-    /// The rest.
+    /// The seed, settings and fault plan.
     pub swarm: Swarm,
 }
 
 impl Case {
-    /// The case of a seed. In one of twelve clients stop before the faults end: so the state of an idle cluster is
-    /// tested, too.
+    /// Draws the case for a seed. In one of twelve, clients stop before the faults end, to test an idle
+    /// cluster.
     pub fn draw(seed: u64) -> Case {
         let swarm = Swarm::draw(Seed(seed));
         let mut stream = Seed(seed).stream("case/calls");
@@ -62,7 +62,7 @@ impl Case {
         Case { format: FORMAT, story: String::new(), broke: None, bug: None, reaches: None, calls_max, swarm }
     }
 
-    /// The case of a seed, with or without gRPC, whichever tier the seed draws.
+    /// Like `draw`, but `is_served` overrides whether the tier is gRPC.
     pub fn draw_in(seed: u64, is_served: bool) -> Case {
         Case { swarm: Swarm::draw_in(Seed(seed), is_served), ..Case::draw(seed) }
     }
@@ -72,20 +72,20 @@ impl Case {
         Case { swarm: Swarm { seed: Seed(seed), ..self.swarm.clone() }, ..self.clone() }
     }
 
-    /// This case, then the same with the following seeds.
+    /// Returns this case, followed by copies with the subsequent seeds.
     pub(crate) fn variants(&self) -> impl Iterator<Item = Case> {
         (0..=VARIANTS).map(|offset| self.with_seed(self.swarm.seed.0.wrapping_add(offset)))
     }
 
-    /// As text: a line for a value, fields always in one order.
+    /// Serializes the case as pretty-printed JSON with a fixed field order.
     pub fn to_text(&self) -> String {
         serde_json::to_string_pretty(self).expect("plain data") + "\n"
     }
 
-    /// From text.
+    /// Parses and validates a case.
     ///
     /// # Errors
-    /// The first thing wrong, after the field that it is wrong with.
+    /// Returns the first error, prefixed with the field's name.
     pub fn parse(text: &str) -> Result<Case, String> {
         let value: Value = serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))?;
         let format = value.get("format").ok_or("field format: missing")?;
@@ -103,10 +103,10 @@ impl Case {
         Ok(case)
     }
 
-    /// Whether it can be run at all.
+    /// Checks that the case can be run.
     ///
     /// # Errors
-    /// The field that forbids it, and why.
+    /// Returns the invalid field and the reason.
     pub fn check(&self) -> Result<(), String> {
         let Swarm { members, load, plan, .. } = &self.swarm;
         if *members == 0 || *members > MEMBERS_MAX {
@@ -134,29 +134,29 @@ impl Case {
         }
     }
 
-    /// From a file.
+    /// Loads a case from a file.
     ///
     /// # Errors
-    /// The file, the field and what is wrong with it.
+    /// Returns the path, the invalid field and the reason.
     pub fn load(path: &Path) -> Result<Case, String> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
         Case::parse(&text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// To a new file in this directory, `name.json` or the first of `name-2.json`, `name-3.json`, .. that does not
-    /// exist. Where it was put.
+    /// Saves the case to a new file in `directory` and returns its path. The file is `name.json`, or the
+    /// first of `name-2.json`, `name-3.json`, .. that does not exist.
     ///
     /// # Errors
-    /// The file that could not be written, and why.
+    /// Fails if the file cannot be written.
     pub fn save(&self, directory: &Path, name: &str) -> Result<PathBuf, String> {
         save_new(directory, name, "json", &self.to_text())
     }
 }
 
-/// Writes a new file as `Case::save` does, whatever is in it.
+/// Writes `text` to a new file, which is named as in `Case::save`.
 ///
 /// # Errors
-/// The file that could not be written, and why.
+/// Fails if the file cannot be written.
 pub fn save_new(directory: &Path, name: &str, extension: &str, text: &str) -> Result<PathBuf, String> {
     let say = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
     std::fs::create_dir_all(directory).map_err(|error| say(directory, error))?;
@@ -180,13 +180,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_case_is_the_same_after_a_file() {
+    fn case_round_trips_through_file() {
         let directory = tempfile::tempdir().unwrap();
         for seed in 0..50 {
             let case = Case::draw(seed);
             let path = case.save(directory.path(), "case").unwrap();
             assert_eq!(Case::load(&path), Ok(case), "{}", path.display());
         }
-        assert!(directory.path().join("case-50.json").exists(), "one file was written over another");
+        assert!(directory.path().join("case-50.json").exists(), "a file was overwritten");
     }
 }

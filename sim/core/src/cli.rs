@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
         Ok(matches) => matches,
         Err(error) => {
             let is_wrong = error.use_stderr();
-            // Where printing fails, the exit code is left.
+            // If printing fails, the exit code still reports the result.
             let _ = error.print();
             return if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
@@ -46,7 +46,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Bad input is rejected here, before the second build takes its minutes.
+/// Whether the command needs the build with seeded bugs. Invalid input is rejected first, because that build
+/// takes minutes.
 fn needs_seeded_bugs(matches: &ArgMatches) -> Result<bool, String> {
     match matches.subcommand().expect("one is required") {
         ("mutants" | "bugs", matches) => {
@@ -158,7 +159,7 @@ fn tier() -> Arg {
     Arg::new("tier").long("tier").value_name("TIER").value_parser(["members", "server"]).help(help)
 }
 
-/// The case of a seed, in the tier that was asked for.
+/// Draws the case for a seed, in `tier` if one is given.
 fn drawn(seed: u64, tier: Option<&str>) -> Case {
     match tier {
         Some(tier) => Case::draw_in(seed, tier == "server"),

@@ -1,8 +1,8 @@
-//! What a workload may use of a cluster, and nothing else.
+//! The interface between workloads and a cluster.
 //!
-//! There are two implementations: calls into a member's main loop (`in_process`), and gRPC (`grpc`). Workloads, history
-//! and checkers know neither; they use this trait. Requests and replies are the engine's own types, which are plain
-//! data: `grpc` converts its messages into them, with `RecordRef::new` for a key and its value.
+//! There are two implementations: direct calls into a member's main loop (`in_process`), and gRPC (`grpc`).
+//! Workloads, the history and the checkers depend only on the trait. Requests and replies are the engine's
+//! plain data types. `grpc` converts its messages to them, using `RecordRef::new` for key-value pairs.
 
 pub mod as_user;
 pub mod grpc;
@@ -13,12 +13,12 @@ use detcd_engine::request::{Reply, Request, RequestError};
 use detcd_engine::watch::WatchInput;
 use server_sim::clock::BoxFuture;
 
-/// Connects one client to every member of a cluster. Dropping a future of it is a client that hangs up.
+/// Connects one client to every member of a cluster. Dropping a returned future simulates a disconnect.
 pub trait ClientTransport: Send + Sync {
-    /// How many members there are, up or down. Members are named by their place.
+    /// Returns the number of members, up or down. Members are identified by their index.
     fn members(&self) -> usize;
 
-    /// Sends a request to a member, once, and waits for the answer for as long as it takes.
+    /// Sends a request to a member and waits for the response, without retries or a timeout.
     fn ask(
         &self,
         member: usize,
@@ -26,7 +26,7 @@ pub trait ClientTransport: Send + Sync {
         metadata: CallMetadata,
     ) -> BoxFuture<'static, Result<Reply, Loss>>;
 
-    /// Opens a watch stream; `None` where the member is down.
+    /// Opens a watch stream. Returns `None` if the member is down.
     fn watch(&self, member: usize, metadata: CallMetadata) -> BoxFuture<'static, Option<Box<dyn WatchFeed>>>;
 
     /// The member's Lock and Election services; `None` if it is down or does not serve gRPC.
@@ -34,10 +34,10 @@ pub trait ClientTransport: Send + Sync {
         None
     }
 
-    /// Logs a user in, whose password is its name: a token for `CallMetadata`.
+    /// Logs in as `user`, with the name as the password, and returns a token for `CallMetadata`.
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>>;
 
-    /// As `log_in`, with any password.
+    /// Like `log_in`, with an explicit password.
     #[doc(hidden)]
     fn log_in_with(
         &self,
@@ -50,30 +50,30 @@ pub trait ClientTransport: Send + Sync {
     }
 }
 
-/// What a client says of itself with a call.
+/// The metadata that a client sends with a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallMetadata {
-    /// `hasleader`: it will not wait for a leader.
+    /// `hasleader`: fail instead of waiting for a leader.
     pub require_leader: bool,
-    /// `token`: who it is.
+    /// `token`: the auth token.
     pub token: Option<String>,
 }
 
-/// Why there is no answer.
+/// Why a request returned no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// It was not done and will not be: it never reached a member, or was refused before anything was proposed.
+    /// The request will never be applied: it did not reach a member, or was rejected before it was proposed.
     NotDone,
-    /// It was refused: nothing was changed.
+    /// The request was rejected and changed nothing.
     Refused(RequestError),
-    /// As `NotDone`: too many requests wait at the member.
+    /// Like `NotDone`, because the member has too many pending requests.
     SentAway,
-    /// Unknown. It may have been done, or be done yet.
+    /// The request may have been applied, or may be applied later.
     Unknown,
 }
 
 impl Loss {
-    /// The outcome that an error of a member implies.
+    /// Returns the outcome that a member's error implies.
     pub fn of(error: RequestError) -> Loss {
         match error {
             // Returned before anything is proposed. A keepalive may still have renewed its lease, which no checker excludes.
@@ -91,9 +91,9 @@ impl Loss {
 
 /// One watch stream. Dropping it closes it.
 pub trait WatchFeed: Send {
-    /// Sends a request; the response comes by `next`, in order.
+    /// Sends a request. `next` returns the responses in order.
     fn send(&mut self, ask: WatchInput);
 
-    /// What comes next; `None` when the stream has ended. A client that does not call it is a slow one.
+    /// Returns the next response, or `None` at the end of the stream. Not calling it simulates a slow client.
     fn next(&mut self) -> BoxFuture<'_, Option<WatchResponse>>;
 }

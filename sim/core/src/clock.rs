@@ -1,5 +1,5 @@
-//! A clock for each member: it shows zero when the member starts, runs a little too fast or too slow, stalls
-//! for a while, and jumps forward now and then, as after a suspend. There is no wall clock: a member reads none.
+//! A simulated monotonic clock for each member. It starts at zero, drifts, stalls, and sometimes jumps
+//! forward, as after a suspend. There is no wall clock, because members do not read one.
 
 use detcd_engine::time::Time;
 use madsim::time::sleep;
@@ -14,21 +14,21 @@ pub fn simulated_now() -> Duration {
     madsim::time::TimeHandle::try_current().map_or(Duration::ZERO, |time| time.elapsed())
 }
 
-/// One boot's clock. Cheap to clone; all clones are the same clock.
+/// The clock of one boot. Clones share state.
 #[derive(Clone, Debug)]
 pub struct SimClock {
     reading: Arc<Mutex<Reading>>,
-    /// How long a turn of a main loop takes that has more to do at once.
+    /// The duration of a main loop turn that has more work pending.
     busy_turn: Duration,
 }
 
-/// What the clock showed when its rate last changed.
+/// The clock's reading when its rate last changed.
 #[derive(Debug)]
 struct Reading {
-    /// In the future where the clock is stalled until then.
+    /// The true time of the reading. During a stall, this is the future time at which the stall ends.
     at: Duration,
     shown_micros: u128,
-    /// A million is true.
+    /// The clock's rate. One million is exact.
     micros_per_second: u32,
 }
 
@@ -40,15 +40,15 @@ impl Reading {
 }
 
 impl SimClock {
-    /// At zero. It shows this many microseconds for every true second.
+    /// Starts a clock at zero that advances by `micros_per_second` for every true second.
     pub fn start(micros_per_second: u32) -> SimClock {
         assert!(micros_per_second > 0, "a clock that stands still does so for a while");
         let reading = Reading { at: simulated_now(), shown_micros: 0, micros_per_second };
         SimClock { reading: Arc::new(Mutex::new(reading)), busy_turn: Duration::ZERO }
     }
 
-    /// Of a machine on which a turn takes so long when the main loop has more to do at once; zero for no time at all.
-    /// Work that takes many turns is then interleaved with other events.
+    /// Sets the duration of a main loop turn that has more work pending. If it is nonzero, work that takes
+    /// many turns is interleaved with other events.
     pub fn with_busy_turn(self, busy_turn: Duration) -> SimClock {
         SimClock { busy_turn, ..self }
     }
@@ -62,7 +62,7 @@ impl SimClock {
         });
     }
 
-    /// Stalls until then, and continues from the value it had.
+    /// Stops the clock until true time `until`. It then continues from the same value.
     pub fn stall(&self, until: Duration) {
         let now = simulated_now();
         self.change(|reading| {
@@ -107,7 +107,7 @@ impl Clock for SimClock {
             if !clock.busy_turn.is_zero() && clock.true_time_until(when).is_zero() {
                 return sleep(clock.busy_turn).await;
             }
-            // Again where the rate went down meanwhile: a sleep may end late, never early.
+            // Loop in case the clock has slowed down meanwhile. A sleep may end late, but never early.
             loop {
                 let left = clock.true_time_until(when);
                 if left.is_zero() {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_stands_still_goes_on_from_there() {
+    fn stalled_clock_resumes_from_same_value() {
         run(async {
             let start = simulated_now();
             let clock = SimClock::start(1_000_000);
@@ -143,19 +143,19 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_of_a_busy_member_takes_its_time() {
+    fn busy_turn_takes_time() {
         run(async {
             let clock = SimClock::start(1_000_000).with_busy_turn(Duration::from_millis(2));
             let start = simulated_now();
             clock.sleep_until(Time::from_ms(0)).await;
             assert!(simulated_now() - start >= Duration::from_millis(2));
             clock.sleep_until(Time::from_ms(10)).await;
-            assert!(simulated_now() - start < Duration::from_millis(12), "it had time to wait for");
+            assert!(simulated_now() - start < Duration::from_millis(12), "an idle sleep must not add a busy turn");
         });
     }
 
     #[test]
-    fn a_clock_keeps_its_rate_and_jumps_only_forward() {
+    fn clock_keeps_its_rate_and_jumps_forward() {
         run(async {
             let clock = SimClock::start(1_200_000);
             sleep(Duration::from_secs(10)).await;

@@ -1,6 +1,7 @@
-//! Members as `server_sim` runs them, each on a machine with a disk, a clock and a place in the network of its own.
-//! They are started, killed and stopped here; `nemesis` decides which and when. A process gets its identity from its flags,
-//! its directory and its peers (`launch`). One that ends by itself is checked and started again by `supervise`.
+//! A cluster of `server_sim` members, each on a machine with its own disk, clock and network endpoint. This
+//! module starts, kills and stops members, and `nemesis` decides which and when. A process derives its
+//! identity from its flags, its directory and its peers (`launch`). `supervise` checks and restarts a process
+//! that exits.
 
 mod accidents;
 mod backups;
@@ -44,25 +45,25 @@ use std::time::Duration;
 use supervise::Ended;
 use tokio::sync::{mpsc, oneshot};
 
-/// Where a member has its snapshots.
+/// A member's snapshot directory.
 pub(crate) const SNAPSHOTS: &str = "/data/member/snap";
 
-/// All members. Cheap to clone; all clones are the same cluster.
+/// A simulated cluster. Clones share state.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     seed: Seed,
-    /// Of each member.
+    /// Each member's settings.
     knobs: Vec<Knobs>,
     trace: Trace,
     initial: InitialCluster,
     network: Network,
     agreement: ReplicasAgree,
     restart: Duration,
-    /// Of a main loop that has more to do at once.
+    /// The duration of a main loop turn that has more work pending.
     busy_turn: Duration,
-    /// Between two looks at memory and files; 0 for never.
+    /// The interval between scrubs of memory and files; 0 for never.
     scrub_interval_ms: u64,
     skips_pre_votes: bool,
     has_witness: bool,
@@ -70,9 +71,9 @@ struct Inner {
     compacts_on_pressure: bool,
     limits_catch_up: bool,
     memory_budget_bytes: Option<u64>,
-    /// Replace the drawn ones.
+    /// Overrides the drawn sizes.
     sizes: OnceLock<Sizes>,
-    /// To clients; `None` where members do not serve.
+    /// The links to clients; `None` if members do not serve gRPC.
     links: Option<Links>,
     ends: mpsc::UnboundedSender<Ended>,
     members: Vec<Mutex<Slot>>,
@@ -81,9 +82,9 @@ struct Inner {
     saved_files: Mutex<Vec<SavedFile>>,
     /// `Some` from when an operator begins to close the gate until it is open again.
     gate_reopens_at: Mutex<Option<Duration>>,
-    /// Where its members are founded from a backup.
+    /// Set if the cluster is restored from a backup.
     restoration: Option<Restoration>,
-    /// Every start finds the marker of the standby.
+    /// Whether members start with the standby marker.
     is_on_standby: AtomicBool,
 }
 
@@ -100,38 +101,39 @@ struct Slot {
     machine: Machine,
     boots: u32,
     release: Release,
-    /// Of the machine's clock; a million is true.
+    /// The rate of the machine's clock. One million is exact.
     micros_per_second: u32,
-    /// It has refused to start, or has no disk.
+    /// The member has refused to start, or has no disk.
     is_lost: bool,
-    /// Its history is no longer the others', so the checkers ignore it.
+    /// Its history has diverged after a salvage, so the checkers ignore it.
     is_salvaged: bool,
-    /// Its volume is that of a member of the cluster before a restore.
+    /// Its volume belonged to a member of the cluster before a restore.
     is_survivor: bool,
     /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any reason.
     is_unchecked: bool,
     /// An operator may run `detcd recover` on it, which can move it to another cluster.
     is_recoverable: bool,
-    /// Kept down for now.
+    /// Kept down until `release`.
     is_held: bool,
-    /// Its memory may be damaged: no client calls it for now.
+    /// Its memory may be corrupt, so clients do not call it.
     is_secluded: bool,
     replacement: Replacement,
     accident: Option<Accident>,
-    /// The volume that an old image has taken the place of.
+    /// The volume that an old image has replaced.
     displaced: Option<Volume>,
     priority: u64,
     /// The members that have started here, in order.
     ids: Vec<MemberId>,
     /// How many members an operator has added here.
     generation: u32,
-    /// How often an operator has said that the member is reached elsewhere.
+    /// How often an operator has changed the member's peer URL.
     moves: u32,
     /// The last boot that ended with a clean stop.
     stopped_boot: u32,
-    /// Those of a start that failed. A member can fail thousands of times in a run, and creating them is most of that cost.
+    /// The metrics of a failed start, for reuse. A member can fail thousands of times in a run, and creating
+    /// metrics is most of that cost.
     spare_metrics: Option<Metrics>,
-    /// Of the boot that is up.
+    /// The running process, if any.
     up: Option<Up>,
 }
 
@@ -164,7 +166,7 @@ impl Slot {
         }
     }
 
-    /// A member's name in the trace, on this machine.
+    /// Returns the trace name of member `id` on this machine.
     fn name_of(&mut self, id: MemberId) -> String {
         if !self.ids.contains(&id) {
             self.ids.push(id);
@@ -180,17 +182,17 @@ impl Slot {
 struct Up {
     node: Arc<NodeHandle>,
     clock: SimClock,
-    /// It tells other founders that it has no data.
+    /// The process is announcing to other founders that it has no data.
     is_announcing: bool,
-    /// Of the directory that it opened, whose files may be corrupted later.
+    /// The owner of the directory when it was opened. Its files may be corrupted later.
     owner: Option<(MemberId, Incarnation)>,
-    /// Once it has started.
+    /// Set once the member has started.
     member: Option<MemberHandle>,
     /// Clients can call the member.
     is_found: bool,
-    /// Its gRPC, once it is ready.
+    /// The gRPC server, once the member is ready.
     serving: Option<Serving>,
-    /// Asks it to stop in order.
+    /// Requests a graceful stop.
     stop: Option<oneshot::Sender<()>>,
 }
 
@@ -210,20 +212,21 @@ impl Up {
 }
 
 impl Cluster {
-    /// Members that are all down, with empty disks.
+    /// Creates a cluster whose members are all down and have empty disks.
     pub fn new(swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
         let swarm = swarm.into();
         Cluster::founded(("sim", 'm'), swarm.members, None, &swarm, trace)
     }
 
-    /// As `new`, but some or all members begin with what is in a backup.
+    /// Like `new`, but some or all members are restored from a backup.
     pub fn restored(restoration: impl Into<Restoration>, swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
         let (restoration, swarm) = (restoration.into(), swarm.into());
         let token = if restoration.keeps_token { "sim" } else { "restored" };
         Cluster::founded((token, 'r'), swarm.members, Some(restoration), &swarm, trace)
     }
 
-    /// Only the first machines are `founders`. The others stay down until they are added or revived.
+    /// Only the first `founders` machines found the cluster. The others stay down until they are added or
+    /// revived.
     pub(crate) fn with_spares(
         founders: usize,
         restoration: Option<Restoration>,
@@ -248,7 +251,7 @@ impl Cluster {
             initial = initial.with_witness(*last);
             *last = last.to_witness();
         }
-        // The network names a machine by a member, so a spare one has a placeholder.
+        // The network identifies a machine by a member ID, so spare machines get placeholders.
         ids.extend((1..).map(MemberId).take(swarm.members - founders));
         let seed = swarm.seed;
         let slot = |(place, id): (usize, &MemberId)| {
@@ -312,7 +315,7 @@ impl Cluster {
         self.0.members.len()
     }
 
-    /// How many of them store data. They have the first places.
+    /// Returns the number of members that store data. They have the lowest indexes.
     pub(crate) fn data_members(&self) -> usize {
         self.size() - usize::from(self.0.has_witness)
     }
@@ -322,7 +325,7 @@ impl Cluster {
         self.slot(place).priority = priority;
     }
 
-    /// The links between them.
+    /// Returns the peer network.
     pub fn network(&self) -> &Network {
         &self.0.network
     }
@@ -332,22 +335,24 @@ impl Cluster {
         self.slot(place).id
     }
 
-    /// A member's disk and power.
+    /// Returns a member's machine, which controls its disk and power.
     pub fn machine(&self, place: usize) -> Machine {
         self.slot(place).machine.clone()
     }
 
-    /// For operators and checkers, whom auth does not hold back; `None` while the member is down or starts.
+    /// Returns a handle for operators and checkers, which bypasses auth. `None` while the member is down or
+    /// starting.
     pub fn handle(&self, place: usize) -> Option<MemberHandle> {
         self.slot(place).up.as_ref().filter(|up| up.is_found)?.member.clone()
     }
 
-    /// As `handle`, from the moment that the member has started.
+    /// Like `handle`, but available as soon as the member has started.
     pub(crate) fn member(&self, place: usize) -> Option<MemberHandle> {
         self.slot(place).up.as_ref()?.member.clone()
     }
 
-    /// The member that the newest membership has on this machine. Of a member and its replacement, the older.
+    /// Returns the member that the latest membership has on this machine. Prefers a member to its
+    /// replacement.
     pub(crate) fn registered_at(&self, place: usize) -> Option<Member> {
         let all = self.0.agreement.membership();
         let here = all.newest().iter().filter(|member| self.0.network.place_of(member) == Some(place));
@@ -369,12 +374,12 @@ impl Cluster {
         (slot.is_survivor, slot.release) = (true, old.slot(place).release);
     }
 
-    /// As `handle`, for clients.
+    /// Like `handle`, but `None` for a member that clients must not call.
     pub fn handle_for_clients(&self, place: usize) -> Option<MemberHandle> {
         if self.is_secluded(place) || place >= self.data_members() { None } else { self.handle(place) }
     }
 
-    /// The member that leads in the newest term, and this term; `None` while none does.
+    /// Returns the index and term of the leader with the highest term, if there is a leader.
     pub fn leader(&self) -> Option<(usize, u64)> {
         let leads = |place: usize| {
             let status = self.handle(place)?.status();
@@ -383,12 +388,12 @@ impl Cluster {
         (0..self.size()).filter_map(leads).max_by_key(|(_, term)| *term)
     }
 
-    /// The clock of the member's present boot.
+    /// Returns the clock of the member's current boot.
     pub fn clock(&self, place: usize) -> Option<SimClock> {
         Some(self.slot(place).up.as_ref()?.clock.clone())
     }
 
-    /// The machine's clock runs at this rate from now on, whether or not the member is up.
+    /// Sets the rate of the machine's clock, whether or not the member is up.
     pub fn set_clock_rate(&self, place: usize, micros_per_second: u32) {
         let mut slot = self.slot(place);
         slot.micros_per_second = micros_per_second;
@@ -402,16 +407,16 @@ impl Cluster {
         Some(Arc::clone(&self.slot(place).up.as_ref()?.node))
     }
 
-    /// What happens to it.
+    /// Returns the run's trace.
     pub fn trace(&self) -> &Trace {
         &self.0.trace
     }
 
-    /// Ends every member; the run is over.
+    /// Kills every member at the end of the run.
     #[doc(hidden)]
     pub fn clear(&self) {
         for member in &self.0.members {
-            // A run that failed may have left it poisoned.
+            // A failed run may have poisoned the mutex.
             let mut slot = member.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(up) = slot.up.take() {
                 Handle::current().kill(up.node.id());
@@ -419,7 +424,7 @@ impl Cluster {
         }
     }
 
-    /// What the members reported of their states.
+    /// Returns the checker that members report their states to.
     pub fn agreement(&self) -> &ReplicasAgree {
         &self.0.agreement
     }
@@ -435,7 +440,7 @@ impl Cluster {
         self.0.is_on_standby.store(true, Ordering::Relaxed);
     }
 
-    /// The machine loses power. Whether the member was up.
+    /// Cuts the machine's power. Returns whether the member was up.
     pub fn kill(&self, place: usize) -> bool {
         let mut slot = self.slot(place);
         let Some(up) = slot.up.take() else { return false };
@@ -447,7 +452,7 @@ impl Cluster {
         true
     }
 
-    /// The process ends at once; the machine stays up. Whether the member was up.
+    /// Kills the process but leaves the machine up. Returns whether the member was up.
     pub fn abort(&self, place: usize) -> bool {
         let mut slot = self.slot(place);
         let Some(up) = slot.up.take() else { return false };
@@ -469,7 +474,7 @@ impl Cluster {
         self.slot(place).is_held = false;
     }
 
-    /// The machine loses power, and its disk is gone. `start` leaves it down.
+    /// Cuts the machine's power and wipes its disk. `start` then leaves it down.
     pub fn wipe(&self, place: usize) {
         self.kill(place);
         let mut slot = self.slot(place);
@@ -493,11 +498,11 @@ impl Cluster {
         self.slot(place).boots
     }
 
-    /// Asks a member to stop in order. Whether it was up and had not been asked before.
+    /// Requests a graceful stop. Returns `false` if the member is down or already stopping.
     pub fn stop(&self, place: usize) -> bool {
         let mut slot = self.slot(place);
         let stop = slot.up.as_mut().filter(|up| up.is_found).and_then(|up| up.stop.take());
-        // A member that ended meanwhile cannot be asked.
+        // The send fails if the member has exited meanwhile.
         stop.is_some_and(|stop| stop.send(()).is_ok())
     }
 

@@ -33,7 +33,7 @@ pub fn files() -> Result<Vec<PathBuf>, String> {
 /// seeded bug must fail instead.
 ///
 /// # Errors
-/// What happened instead. A failed run is reported with its seed, for `replay --seed`.
+/// Describes the mismatch. A failed run is reported with its seed, for `replay --seed`.
 pub fn check(case: &Case) -> Result<(), String> {
     if let Some(bug) = &case.bug {
         let found = crate::hunt::search_variants(case)?;

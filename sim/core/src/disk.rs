@@ -1,10 +1,10 @@
 //! A simulated disk for each member that guarantees what `server_sim::disk` states, and nothing more.
 //!
-//! A machine's disk outlives its members: each boot has a `SimDisk` of its own, which is
-//! closed when the power fails. A call to a closed handle never completes, as no caller is left.
+//! A machine's disk outlives its processes. Each boot has its own `SimDisk`, which is closed when the power
+//! fails. Later calls to it never complete, because the caller is dead.
 //!
-//! What fails while the power is on is in `faults`: errors, no room, slowness. Damage to what was durable is in
-//! `rot`, and mounts are in `volume`.
+//! `faults` has the faults of a running disk (errors, lack of space and slowness), `rot` the corruption of
+//! durable data, and `volume` the mounts.
 
 mod faults;
 mod filesystem;
@@ -31,26 +31,26 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use volume::Mounts;
 
-/// No sync takes longer by chance. Well beyond any election timeout, and well within the time that members have to
-/// come to rest.
+/// The cap on random sync latency. Far above any election timeout, and far below the time allowed for
+/// convergence.
 const LONGEST_SYNC: Duration = Duration::from_secs(5);
 
-/// How a disk behaves, before any fault of the plan.
+/// A disk's behaviour apart from the planned faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskProfile {
-    /// How long a sync usually takes; zero for at once.
+    /// The typical duration of a sync; zero for none.
     pub sync_us: u64,
-    /// Syncs that take up to 100 times as long, or `LONGEST_SYNC`, in a million.
+    /// The share of syncs that take up to 100 times as long, capped at `LONGEST_SYNC`, per million.
     pub slow_syncs_per_million: u32,
-    /// How long a write to a snapshot usually takes; zero for at once.
+    /// The typical duration of a snapshot write; zero for none.
     pub snapshot_write_us: u64,
-    /// Between the end of a process that failed and its next start.
+    /// The delay before a failed process is restarted.
     pub restart_ms: u64,
 }
 
 impl DiskProfile {
-    /// The disks of a seed.
+    /// Draws the disk profile from `seed`.
     pub fn draw(seed: Seed) -> DiskProfile {
         let mut stream = seed.stream("swarm/disk");
         DiskProfile {
@@ -62,18 +62,18 @@ impl DiskProfile {
     }
 }
 
-/// One machine's disk. Cheap to clone; all clones are the same disk.
+/// One machine's disk. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Machine(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
     name: String,
-    /// The volume that the data directory's path leads to.
+    /// The volume that is mounted at the data directory.
     filesystem: SimFilesystem,
     mounts: Mounts,
     profile: DiskProfile,
-    /// Decides what failures leave behind.
+    /// Draws which writes survive a failure.
     stream: Stream,
     /// Latencies have their own streams, so that an extra sync does not change what the next crash loses.
     snapshot_latency: Stream,
@@ -82,34 +82,34 @@ struct State {
     /// Which boot may use the disk.
     boot: u32,
     locked: BTreeSet<PathBuf>,
-    /// This boot's member has ended in order: it does no more operations.
+    /// The member of this boot has stopped cleanly, and performs no more operations.
     is_closed: bool,
-    /// The power fails at the so many-th operation from now.
+    /// The number of operations until a scheduled power failure.
     operations_left: Option<u64>,
-    /// No power failure is due any more.
+    /// No more power failures may be scheduled.
     faults_ended: bool,
     is_down: bool,
     operations: u64,
     faults: DiskFaults,
-    /// Files that do not hold what was written to them.
+    /// The files that have been corrupted.
     damaged: Vec<PathBuf>,
     /// Temporary files from which a snapshot was checked in this boot.
     checked_snapshots: BTreeSet<PathBuf>,
 }
 
-/// Whether an operation is done.
+/// The fate of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admission {
     Done,
-    /// The power fails in the middle of it: its effect may be found later, and the call never completes.
+    /// The power fails during the operation. It may take effect, but the call never completes.
     Last,
-    /// It fails.
+    /// The disk is closed, so the operation fails.
     Closed,
     Dead,
 }
 
 impl Machine {
-    /// With an empty disk.
+    /// Creates a machine with an empty disk.
     pub fn new(name: String, profile: DiskProfile, mut stream: Stream, trace: Trace) -> Machine {
         let seed = Seed(stream.any());
         let state = State {
@@ -135,7 +135,7 @@ impl Machine {
         Machine(Arc::new(Mutex::new(state)))
     }
 
-    /// The machine comes up: its disk, for this boot.
+    /// Boots the machine and returns the disk handle for this boot.
     pub fn boot(&self) -> SimDisk {
         let mut state = self.lock();
         assert!(state.is_down, "{} boots while it is up", state.name);
@@ -143,7 +143,8 @@ impl Machine {
         self.open(&mut state)
     }
 
-    /// One process has ended in order and another begins: the disk, for that one. A power failure that is due stays due.
+    /// Returns a disk handle for the next process, after one has exited cleanly. A scheduled power failure
+    /// remains.
     pub fn next_process(&self) -> SimDisk {
         let mut state = self.lock();
         state.locked.clear();
@@ -159,7 +160,7 @@ impl Machine {
         SimDisk::new(self.clone(), state.boot)
     }
 
-    /// The power fails: unsynced writes survive or not, as the stream says.
+    /// Simulates a power failure, which a random subset of the unsynced writes survives.
     pub fn lose_power(&self) {
         let mut state = self.lock();
         state.go_down();
@@ -168,24 +169,24 @@ impl Machine {
         mounts.lose_power(stream);
     }
 
-    /// The member's process ended; the machine stays up, and nothing is lost.
+    /// Records that the process has exited. The machine stays up, so no writes are lost.
     pub fn process_ends(&self) {
         self.lock().go_down();
     }
 
-    /// Writes a file while the machine is down. Whether there is such a directory.
+    /// Writes a file while the machine is down. Returns `false` if its directory does not exist.
     pub(crate) fn leave(&self, path: &Path, bytes: &[u8]) -> bool {
         let mut state = self.lock();
         assert!(state.is_down, "a file is left on {} while it is up", state.name);
         state.filesystem.leave(path, bytes).is_ok()
     }
 
-    /// The names in a directory; none where it is not there.
+    /// Lists a directory. The list is empty if the directory does not exist.
     pub fn names(&self, dir: &Path) -> Vec<String> {
         self.lock().filesystem.list(dir).unwrap_or_default()
     }
 
-    /// The contents of the files below a directory, by their paths from there.
+    /// Returns the contents of all files below a directory, by relative path.
     pub(crate) fn files(&self, dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
         for name in self.names(dir) {
@@ -209,12 +210,12 @@ impl Machine {
             .expect("the root exists");
     }
 
-    /// Cancels a power failure that is due and has not happened.
+    /// Cancels a scheduled power failure.
     pub fn cancel_power_failure(&self) {
         self.lock().operations_left = None;
     }
 
-    /// Ends all disk faults and cancels a power failure that is due. Damage stays.
+    /// Ends all disk faults and cancels a scheduled power failure. Corruption remains.
     pub fn end_faults(&self) {
         let mut state = self.lock();
         state.operations_left = None;
@@ -222,8 +223,8 @@ impl Machine {
         state.faults.ends();
     }
 
-    /// The power is to fail after so many more operations, in the middle of whatever that is: `is_down` says when. A
-    /// fault of several failures may outlast the time of faults: then the power stays.
+    /// Schedules a power failure during the operation that follows `operations` more. `is_down` shows when it
+    /// has happened. Does nothing after the faults have ended, which a series of failures may outlast.
     pub fn fail_after(&self, operations: u64) {
         let mut state = self.lock();
         if !state.faults_ended {
@@ -240,12 +241,12 @@ impl Machine {
         self.lock().operations_left = Some(operations);
     }
 
-    /// Whether no operation of a member completes any more.
+    /// Whether the machine is down, so that no disk operation completes.
     pub fn is_down(&self) -> bool {
         self.lock().is_down
     }
 
-    /// How many operations there were so far.
+    /// Returns the number of operations so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
@@ -262,7 +263,7 @@ impl State {
         self.locked.clear();
     }
 
-    /// Counts an operation; whether it is done at all.
+    /// Counts an operation and decides its fate.
     fn admits(&mut self, boot: u32) -> Admission {
         if self.is_down || boot != self.boot {
             return Admission::Dead;
@@ -293,7 +294,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    /// A machine without faults; whatever a crash may do to it is drawn from the seed.
+    /// A machine without faults. The seed decides the effects of a crash.
     struct Simulated(Machine);
 
     impl Simulated {
@@ -333,13 +334,13 @@ mod tests {
     }
 
     #[test]
-    fn the_simulated_disk_keeps_every_word_of_the_trait() {
+    fn simulated_disk_satisfies_contract() {
         run(contract::every_sentence_holds(&Simulated::new(1)));
     }
 
-    /// And does all that the trait leaves open: what no crash ever did, nothing would be tested against.
+    /// The disk must also produce every outcome that the trait allows, or recovery from it would go untested.
     #[test]
-    fn a_crash_may_leave_whatever_was_not_synced() {
+    fn crash_can_keep_any_subset_of_unsynced_changes() {
         let mut left = BTreeMap::new();
         for seed in 0..2000 {
             let machine = Simulated::new(seed);
@@ -348,6 +349,6 @@ mod tests {
                 .entry(run(contract::what_was_synced_survives(&machine, || lost.lose_power())))
                 .or_insert(0) += 1;
         }
-        assert_eq!(left.len(), 32, "each of five, or not: {left:#?}");
+        assert_eq!(left.len(), 32, "expected every subset of five changes: {left:#?}");
     }
 }

@@ -1,8 +1,7 @@
-//! What clients requested and what they received: one format for all workloads, with an order in time on which all
-//! agree.
+//! The clients' requests and responses, in one format for all workloads and with a total order in time.
 //!
-//! Every request of every client is an `Operation`, every watch stream a `StreamLog`. What a client concludes
-//! from several replies (that it holds a lock, say) is a `Claim`: no single reply says it, but all of them imply it.
+//! Every request is an `Operation`, and every watch stream a `StreamLog`. A `Claim` is a conclusion that a
+//! client draws from several responses, such as that it holds a lock.
 
 use crate::watch_response::WatchResponse;
 use bytes::Bytes;
@@ -15,7 +14,7 @@ use std::time::Duration;
 
 pub use detcd_proptests::reference::KeyValue;
 
-/// A key as a member's store has it.
+/// Converts an engine record to the reference model's type.
 pub fn key_value(record: &RecordRef) -> KeyValue {
     KeyValue {
         key: Bytes::copy_from_slice(record.key()),
@@ -39,37 +38,37 @@ pub struct Moment {
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// Unknown: no reply came, or one that says as much. A write may have been done, or be done yet.
+    /// There was no response, or an ambiguous error. A write may have been applied, or may be applied later.
     Unknown,
-    /// It was not done and will not be.
+    /// The request was not applied and never will be.
     NotDone,
-    /// It was refused: nothing was changed.
+    /// The request was rejected and changed nothing.
     Refused(RequestError),
-    /// It was done.
+    /// The request succeeded.
     Done(Reply),
 }
 
 /// One request of one client.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Whose.
+    /// The index of the client.
     pub client: usize,
-    /// Asked of which member.
+    /// The index of the member that the request was sent to.
     pub member: usize,
-    /// What was asked.
+    /// The request.
     pub request: Request,
-    /// The client had asked the same before and does not know its outcome.
+    /// Whether it repeats a request with an unknown outcome.
     pub is_retry: bool,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Moment,
-    /// When the outcome was known; `None` where it never was: a write may come yet.
+    /// When the client learned the outcome. `None` if it never did, so a write may still be applied.
     pub answered: Option<Moment>,
     /// Its outcome.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// What was answered, if it was done.
+    /// Returns the reply if the request succeeded.
     pub fn reply(&self) -> Option<&Reply> {
         match &self.outcome {
             Outcome::Done(reply) => Some(reply),
@@ -81,33 +80,33 @@ impl Operation {
 /// One watch stream of one client.
 #[derive(Clone, Debug)]
 pub struct StreamLog {
-    /// Whose.
+    /// The index of the client.
     pub client: usize,
-    /// At which member.
+    /// The index of the member that serves the stream.
     pub member: usize,
-    /// What was asked on it, in order.
+    /// The requests, in order.
     pub asked: Vec<(Moment, WatchInput)>,
-    /// What came, in order.
+    /// The responses, in order.
     pub received: Vec<(Moment, WatchResponse)>,
-    /// The client still reads it.
+    /// Whether the client is still reading the stream.
     pub is_open: bool,
 }
 
-/// What a client concludes from several replies.
+/// A conclusion that a client draws from several responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// The client wrote while its key was the oldest under a prefix, and compared the fence in that transaction.
     FencedWrite {
-        /// Of the keys of all clients that wait.
+        /// The prefix of all contenders' keys.
         prefix: Bytes,
-        /// The create revision of its own key.
+        /// The create revision of the client's key.
         fence: i64,
-        /// Of the write.
+        /// The revision of the write.
         revision: i64,
     },
-    /// It put an element in the queue.
+    /// The client enqueued the element with this key.
     Enqueued(Bytes),
-    /// It took an element out of the queue: no other client may take it.
+    /// The client dequeued an element, so no other client may dequeue it.
     Dequeued {
         /// The element's key.
         element: Bytes,
@@ -155,7 +154,7 @@ pub(crate) enum ServiceResult {
 }
 
 impl ServiceResult {
-    /// The newest that it refers to.
+    /// Returns the latest revision that the result refers to.
     fn revision(&self) -> i64 {
         match self {
             ServiceResult::Locked { revision, .. }
@@ -169,12 +168,12 @@ impl ServiceResult {
     }
 }
 
-/// How the requests of one client ended, and what came on its watch streams.
+/// One client's request outcomes and watch activity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientCounts {
-    /// Requests that were done.
+    /// Requests that succeeded.
     pub done: usize,
-    /// Requests that a member refused.
+    /// Requests that a member rejected.
     pub refused: usize,
     /// Requests that no member accepted.
     pub not_done: usize,
@@ -182,7 +181,7 @@ pub struct ClientCounts {
     pub unknown: usize,
     /// Watch streams that were opened.
     pub streams: usize,
-    /// Responses received on them.
+    /// Responses received on watch streams.
     pub responses: usize,
 }
 
@@ -206,7 +205,7 @@ impl AddAssign for ClientCounts {
     }
 }
 
-/// All that clients sent and received in a run. Cheap to clone; all clones are the same history.
+/// Everything that clients sent and received in a run. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct History(Arc<Mutex<Inner>>);
 
@@ -217,20 +216,20 @@ struct Inner {
     streams: Vec<StreamLog>,
     claims: Vec<(usize, Moment, Claim)>,
     service_results: Vec<(usize, ServiceResult)>,
-    /// When each client was last refused because too many requests wait.
+    /// When each client was last rejected for too many pending requests.
     sent_away: BTreeMap<usize, Moment>,
 }
 
-/// A request that waits for its outcome.
+/// A handle to a pending request.
 #[derive(Debug)]
 pub struct Open(usize);
 
-/// A watch stream in the history.
+/// A handle to a watch stream in the history.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamPlace(usize);
 
 impl History {
-    /// A client sends a request.
+    /// Records that a client has sent a request.
     pub fn invoke(&self, client: usize, member: usize, request: Request, is_retry: bool) -> Open {
         let mut inner = self.lock();
         let invoked = inner.moment();
@@ -239,7 +238,8 @@ impl History {
         Open(inner.operations.len() - 1)
     }
 
-    /// The outcome is known. An unknown one has no time at which it was answered: the write may come yet.
+    /// Records a request's outcome. An unknown outcome gets no response time, because the write may still be
+    /// applied.
     pub fn answer(&self, open: Open, outcome: Outcome) {
         let mut inner = self.lock();
         let now = inner.moment();
@@ -248,7 +248,7 @@ impl History {
         operation.outcome = outcome;
     }
 
-    /// A client opened a watch stream.
+    /// Records that a client has opened a watch stream.
     pub fn open_stream(&self, client: usize, member: usize) -> StreamPlace {
         let mut inner = self.lock();
         let (asked, received) = (Vec::new(), Vec::new());
@@ -256,26 +256,26 @@ impl History {
         StreamPlace(inner.streams.len() - 1)
     }
 
-    /// The client sends a request on it.
+    /// Records a request on a watch stream.
     pub fn watch_asked(&self, stream: StreamPlace, ask: WatchInput) {
         let mut inner = self.lock();
         let now = inner.moment();
         inner.streams[stream.0].asked.push((now, ask));
     }
 
-    /// The client received a response on it.
+    /// Records a response on a watch stream.
     pub fn watch_received(&self, stream: StreamPlace, response: WatchResponse) {
         let mut inner = self.lock();
         let now = inner.moment();
         inner.streams[stream.0].received.push((now, response));
     }
 
-    /// It has ended, or is read no more.
+    /// Records that a stream has ended, or that its client has stopped reading it.
     pub fn close_stream(&self, stream: StreamPlace) {
         self.lock().streams[stream.0].is_open = false;
     }
 
-    /// A client draws a conclusion.
+    /// Records a client's claim.
     pub fn claim(&self, client: usize, claim: Claim) {
         let mut inner = self.lock();
         let now = inner.moment();
@@ -291,12 +291,13 @@ impl History {
         self.lock().service_results.clone()
     }
 
-    /// Now, as an event of its own.
+    /// Returns a new, unique moment at the current time.
     pub fn now(&self) -> Moment {
         self.lock().moment()
     }
 
-    /// Whether a client was answered anything that it asked after a moment.
+    /// Whether a client has received a watch response after `after`, or a response to a request sent after
+    /// it.
     pub fn is_served(&self, client: usize, after: Moment) -> bool {
         let inner = self.lock();
         let since = inner.operations.iter().rev().take_while(|operation| operation.invoked > after);
@@ -312,19 +313,20 @@ impl History {
             })
     }
 
-    /// A client is refused because too many requests wait.
+    /// Records that a client was rejected for too many pending requests.
     pub fn sent_away(&self, client: usize) {
         let mut inner = self.lock();
         let now = inner.moment();
         inner.sent_away.insert(client, now);
     }
 
-    /// Whether a client was refused after a moment because too many requests wait.
+    /// Whether a client was rejected for too many pending requests after `after`.
     pub fn was_sent_away(&self, client: usize, after: Moment) -> bool {
         self.lock().sent_away.get(&client).is_some_and(|at| *at > after)
     }
 
-    /// The history as it was just before this time. The results of services have no time, so they end at `revision`.
+    /// Returns the history as of just before `time`. Service results have no timestamp, so they are cut off
+    /// at `revision`.
     pub(crate) fn before(&self, time: Duration, revision: i64) -> History {
         let Inner { events, operations, streams, claims, service_results, .. } = &*self.lock();
         let operation = |operation: &Operation| match operation.answered {
@@ -350,7 +352,7 @@ impl History {
         })))
     }
 
-    /// All operations, in the order in which they were asked.
+    /// Returns all operations in invocation order.
     pub fn operations(&self) -> Vec<Operation> {
         self.lock().operations.clone()
     }

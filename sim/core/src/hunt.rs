@@ -12,25 +12,25 @@ use std::time::Duration;
 /// Searches start here, far from the seeds of tests.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
 
-/// How a hunt ended.
+/// The result of a search for a bug.
 #[derive(Clone, Debug)]
 pub struct Hunt {
-    /// What was hunted.
+    /// The bug that was searched for.
     pub bug: &'static Bug,
-    /// Seeds run, that which found it included.
+    /// The number of seeds run, including the one that found the bug.
     pub seeds: u64,
-    /// How long these runs were for their clusters, that which found it not included.
+    /// The simulated time of the runs that passed.
     pub simulated: Duration,
-    /// What found it; `None` where nothing did within the budget.
+    /// The case that found the bug and its failure; `None` if the budget ran out.
     pub found: Option<(Case, Broken)>,
 }
 
-/// Runs seeds from `first` on with a bug in them until one fails, `budget` seeds at most.
+/// Runs up to `budget` seeds from `first` on with the bug enabled, until one fails.
 pub fn hunt(bug: &'static Bug, first: u64, budget: u64) -> Hunt {
     hunt_among(bug, (first..first + budget).map(Case::draw))
 }
 
-/// Runs cases with a bug in them until one fails.
+/// Runs `cases` with the bug enabled, until one fails.
 pub fn hunt_among(bug: &'static Bug, cases: impl Iterator<Item = Case>) -> Hunt {
     let mut hunt = Hunt { bug, seeds: 0, simulated: Duration::ZERO, found: None };
     for case in cases {
@@ -38,7 +38,7 @@ pub fn hunt_among(bug: &'static Bug, cases: impl Iterator<Item = Case>) -> Hunt 
         let case = Case { bug: Some(bug.name.to_owned()), ..case };
         match run_case(&case, &Trace::default()) {
             Ok(Report { simulated, .. }) => hunt.simulated += simulated,
-            // A seed that fails anyway has found something else.
+            // A seed that also fails without the bug does not count.
             Err(_) if run_case(&Case { bug: None, ..case.clone() }, &Trace::default()).is_err() => {}
             Err(broken) => {
                 hunt.found = Some((case, broken));
@@ -76,6 +76,6 @@ pub fn row(hunt: &Hunt) -> String {
     }
 }
 
-/// What the lines of `row` begin with.
+/// The table header for the lines of `row`.
 pub const HEAD: &str =
     "| Bug | Origin | Seeds | Simulated seconds | Caught by |\n| --- | --- | --- | --- | --- |";

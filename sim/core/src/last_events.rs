@@ -1,19 +1,19 @@
-//! Which of a run's events a person needs to see how it came to its end. Left out is what repeats without news:
-//! heartbeats, the sending of what then arrives, disk operations that succeeded, and requests that no member accepted.
+//! Selects the events that show how a run ended. Routine ones are omitted: heartbeats, sends (the arrivals
+//! are shown), successful disk operations, and requests that no member accepted.
 
 use crate::trace::{Event, Shape};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// At most so many.
+/// The maximum number of events shown.
 const EVENTS_MAX: usize = 36;
-/// A line is cut here: answers with large values are longer than a screen is wide.
+/// Longer lines are truncated, because responses with large values would not fit on a screen.
 const LINE_CHARS_MAX: usize = 180;
-/// What `notable` leaves out. All of it is in the timeline.
+/// Describes the events that `notable` omits. The timeline has all of them.
 const LEFT_OUT: &str =
     "without heartbeats, disk operations that succeeded, and requests that no member accepted";
 
-/// The end of a failing run: the last notable events.
+/// Formats the last notable events of a failing run.
 pub fn last_events(events: &[Event]) -> String {
     let notable = notable(events);
     let mut text = format!("the last {} of {} events, {LEFT_OUT}:\n", notable.len(), events.len());
@@ -23,10 +23,10 @@ pub fn last_events(events: &[Event]) -> String {
     text
 }
 
-/// The last of them, in order.
+/// Returns the last notable events, in order.
 fn notable(events: &[Event]) -> Vec<&Event> {
     let mut kept: Vec<&Event> = Vec::new();
-    // Requests that were not accepted yet, by their lane and the place of the event in `kept`.
+    // The index in `kept` of each lane's latest request.
     let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
     let mut dropped: Vec<usize> = Vec::new();
     for event in events.iter().filter(|event| is_notable(event)) {
@@ -58,7 +58,7 @@ fn is_notable(event: &Event) -> bool {
     }
 }
 
-/// An event in one line.
+/// Formats an event as one line.
 fn line(event: &Event) -> String {
     let text = event.to_string();
     match text.char_indices().nth(LINE_CHARS_MAX) {

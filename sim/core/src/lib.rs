@@ -1,9 +1,10 @@
 //! A deterministic simulator of detcd clusters (docs/simulation.md).
 //!
-//! Members run the real engine and the sources of `detcd-member` on madsim's scheduler and clock, one thread per run.
-//! `disk`, `network` and `clock` are their environment. `swarm` and `plan` draw settings and faults from the seed,
-//! `nemesis` injects the faults, `workload` holds the clients, `history` what they received, and `check` the checkers.
-//! `run` puts it together. The same seed gives the same run, which `trace` verifies.
+//! Members run the real engine and the sources of `detcd-member` on madsim's scheduler and clock, one thread
+//! per run. `disk`, `network` and `clock` are their environment. `swarm` and `plan` draw settings and faults
+//! from the seed, and `nemesis` injects the faults. `workload` has the clients, `history` their requests and
+//! responses, and `check` the checkers. `run` ties these together. The same seed gives the same run, which
+//! `trace` verifies.
 //!
 //! Members do not use madsim's network and disk: its TCP reports a crash across a partition, and its disk loses nothing.
 //! Only gRPC clients (`served`) use its network.

@@ -1,5 +1,5 @@
-//! Injects the faults of the plan, then heals the cluster: first all but what the liveness phase keeps failed, in the
-//! end everything.
+//! Injects the planned faults, and then heals the cluster in two steps: first everything except the failures
+//! of the liveness phase, and then those too.
 
 use crate::check::Promise;
 use crate::clock::simulated_now;
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 /// How long a machine may take to reach the operation at which it is to fail.
 const OPERATION_COMES_WITHIN: Duration = Duration::from_secs(5);
-/// A member whose log could not be written ends within this, unless it was paused all the time.
+/// A member that cannot write its WAL must exit within this time, unless it was paused throughout.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Runs a plan to its end; what its liveness phase keeps failed fails then.
+/// Injects all faults of a plan, heals the cluster, and applies the failures of the liveness phase.
 pub async fn run(cluster: Cluster, plan: Plan, trace: Trace) {
     let start = simulated_now();
     let wait_until = |at_ms| sleep((start + Duration::from_millis(at_ms)).saturating_sub(simulated_now()));
@@ -39,7 +39,7 @@ pub async fn run(cluster: Cluster, plan: Plan, trace: Trace) {
     cut_until(&cluster, cut, Duration::MAX);
 }
 
-/// Heals what the liveness phase kept failed as well.
+/// Heals the failures of the liveness phase.
 pub fn end_liveness(cluster: &Cluster, trace: &Trace) {
     trace.event("nemesis", format_args!("all is made whole"), &[]);
     for place in 0..cluster.size() {
@@ -60,7 +60,7 @@ pub fn heal(cluster: &Cluster) {
             Handle::current().resume(node.id());
         }
         if cluster.machine(place).is_down() {
-            // It failed in the middle of an operation, which no task has noticed yet.
+            // The power failed during a disk operation, and no task has noticed yet.
             cluster.kill(place);
         }
         cluster.end_accident(place);
@@ -171,7 +171,7 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
         Fault::MoveLeader { member } => {
             if let Some(leader) = cluster.leader().and_then(|(place, _)| cluster.handle(place)) {
                 let to = Request::MoveLeader(cluster.id(member));
-                // It may be refused, or take too long: another leader is all that is wanted.
+                // Ignore the result, because the transfer may be rejected or time out.
                 spawn(async move { drop(leader.request(to, false).await) });
             }
         }
@@ -208,7 +208,7 @@ fn cut_off_leader(cluster: &Cluster, late_ms: &[u64], until: Duration) {
     let (network, me) = (cluster.network(), cluster.id(leader));
     let others = (0..cluster.size()).filter(|place| *place != leader);
     for (place, other) in others.map(|place| cluster.id(place)).enumerate() {
-        // Lost as they are sent; a cut would lose frames in flight as well.
+        // Drop frames when they are sent. A cut would also drop the frames in flight.
         for kind in FrameKind::ALL {
             network.lose(me, other, kind, 1_000_000, until);
             network.lose(other, me, kind, 1_000_000, until);
@@ -265,7 +265,7 @@ fn start_after(cluster: &Cluster, member: usize, down_ms: u64) {
 }
 
 async fn kill_when_down(cluster: Cluster, member: usize, down_ms: u64) {
-    // One that is down fails after its next start.
+    // If the member is down, the failure happens after its next start.
     let gives_up = simulated_now() + OPERATION_COMES_WITHIN;
     while cluster.node(member).is_none() {
         if simulated_now() > gives_up {
@@ -279,7 +279,7 @@ async fn kill_when_down(cluster: Cluster, member: usize, down_ms: u64) {
     }
 }
 
-/// Whether the machine reached the operation at which it was to fail.
+/// Waits up to `soon` for the scheduled power failure, and returns whether it happened. Cancels it otherwise.
 async fn fails_soon(cluster: &Cluster, member: usize, soon: Duration) -> bool {
     let gives_up = simulated_now() + soon;
     let machine = cluster.machine(member);
@@ -305,7 +305,7 @@ async fn storm(cluster: Cluster, member: usize, operations: Vec<u64>) {
     cluster.start(member);
 }
 
-/// Checks that a member whose disk failed ends in time.
+/// Checks that a member exits in time after a fatal disk error.
 async fn ends_when_its_log_fails(cluster: Cluster, member: usize) {
     let looks_until = simulated_now() + 2 * ENDS_WITHIN;
     while simulated_now() < looks_until {

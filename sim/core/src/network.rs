@@ -1,9 +1,9 @@
-//! The network between members: every frame is delayed, lost, duplicated, corrupted or reordered on its own, and links
-//! are cut or clogged in either direction. Both ends of such a link notice nothing but silence: no connection is closed
-//! by a partition.
+//! The simulated peer network. Each frame is independently delayed, lost, duplicated, corrupted or reordered,
+//! and links are cut or stalled in either direction. A partition closes no connection, so both ends see only
+//! silence.
 //!
-//! A receiver must refuse a frame that was corrupted, misrouted or sent by another cluster, and must accept any other
-//! frame. Both are checked here, for every frame.
+//! A receiver must reject a frame that was corrupted, misrouted or sent by another cluster, and must accept
+//! any other frame. This module checks both for every frame.
 
 mod delay;
 mod delivery;
@@ -32,21 +32,21 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long `deliver_all` sleeps where no frame is in flight.
+/// How long `deliver_all` sleeps if no frame is in flight.
 const IDLE: Duration = Duration::from_secs(1);
-/// What still passes a path with a wrong MTU.
+/// The largest packet that passes a path with a wrong MTU.
 const SMALL_PACKET_BYTES: usize = 1300;
 
-/// All links. Cheap to clone; all clones are the same network.
+/// The simulated network. Clones share state.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<State>>);
 
 struct State {
     cluster: ClusterId,
-    /// Of the machines that a restore has moved out of `cluster`.
+    /// The cluster IDs of the machines that a restore has moved out of `cluster`.
     clusters: BTreeMap<Address, ClusterId>,
     profile: NetworkProfile,
-    /// For draws that belong to no frame.
+    /// The random stream for draws that are not tied to a frame.
     stream: Stream,
     /// One for each link and kind of frame, so that an extra frame does not change the fate of all later ones.
     frame_streams: BTreeMap<Flow, Stream>,
@@ -59,13 +59,13 @@ struct State {
     links: BTreeMap<(Address, Address), LinkState>,
     /// Frames in flight, by arrival time and order.
     in_flight: BTreeMap<(Duration, i64), Packet>,
-    /// Wakes `deliver_all`: a frame arrives earlier than all others.
+    /// Wakes `deliver_all` when a new frame arrives before all others in flight.
     earlier: Arc<Notify>,
     sent: i64,
     counts: FrameCounts,
 }
 
-/// A machine's place in the cluster.
+/// A machine's index in the cluster.
 type Address = usize;
 /// Sender, receiver and kind of a frame.
 type Flow = (Address, Address, FrameKind);
@@ -74,7 +74,7 @@ struct Attached {
     name: String,
     /// The member that runs here, or last ran here.
     member: MemberId,
-    /// It runs a release that knows neither the health messages nor the Repair service.
+    /// The machine runs a release that supports neither the health messages nor the Repair service.
     is_older: bool,
     /// It has a fallback connection to every member that it can reach.
     subscribes: bool,
@@ -86,29 +86,29 @@ struct Attached {
     donor: Option<std::sync::Weak<dyn server_sim::peer::Donor>>,
 }
 
-/// One direction between two members.
+/// The state of one direction between two members.
 #[derive(Clone, Debug)]
 struct LinkState {
-    /// Everything takes so many times as long.
+    /// The factor by which delays are multiplied.
     slowness: u32,
-    /// Nothing gets through until then.
+    /// The link drops all frames until this time.
     cut_until: Duration,
     /// Larger frames are lost.
     frame_bytes_max: usize,
-    /// What arrives before that arrives then.
+    /// Frames are held back until this time.
     clogged_until: Duration,
-    /// Of a kind, so many in a million are lost until then.
+    /// Extra losses: the kind of frame, the rate per million, and the time at which they end.
     losses: Vec<(FrameKind, u32, Duration)>,
-    /// When all that was sent will have been transmitted.
+    /// When all queued frames will have been transmitted.
     busy_until: Duration,
     /// When the last frame arrives.
     last_arrives: Duration,
-    /// The last answer to a heartbeat that confirms reads.
+    /// The last response to a read-index heartbeat.
     last_answer: Option<(MemberId, Bytes)>,
 }
 
 impl LinkState {
-    /// Nothing is wrong with it.
+    /// Returns a healthy link.
     fn whole() -> LinkState {
         LinkState {
             slowness: 1,
@@ -125,17 +125,17 @@ impl LinkState {
 
 struct Packet {
     from: Address,
-    /// Where it arrives, which is not always its addressee's home.
+    /// The destination machine, which is not always the addressee's home.
     to: Address,
     addressee: MemberId,
     frame: Bytes,
-    /// What is wrong with it, if anything.
+    /// The injected defect, if any.
     corruption: Option<Corruption>,
-    /// Until then it waits in the queue of its link.
+    /// When the frame leaves its link's queue.
     leaves: Duration,
 }
 
-/// Why a receiver must refuse it.
+/// Why a receiver must reject a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Corruption {
     Corrupt,
@@ -143,7 +143,7 @@ enum Corruption {
     Foreign,
 }
 
-/// What became of frames.
+/// Counts of frames by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameCounts {
     /// Delivered to a member that accepted them.
@@ -152,7 +152,7 @@ pub struct FrameCounts {
     pub lost: u64,
     /// Lost because the queue of a link was full.
     pub overflowed: u64,
-    /// Corrupted, misrouted or of another cluster, and refused by the receiver.
+    /// Corrupted, misrouted or from another cluster, and rejected by the receiver.
     pub refused: u64,
 }
 
@@ -163,7 +163,7 @@ impl fmt::Debug for Network {
 }
 
 impl Network {
-    /// Between members that are all down.
+    /// Creates a network whose members are all down.
     pub fn new(
         cluster: ClusterId,
         members: impl IntoIterator<Item = (MemberId, String)>,
@@ -203,7 +203,7 @@ impl Network {
         })))
     }
 
-    /// A process starts on this node: its transport to the others.
+    /// Attaches a new process on `node`, and returns its transport.
     pub(crate) fn attach(&self, place: usize, node: Arc<NodeHandle>) -> SimTransport {
         let mut state = self.lock();
         let machine = &mut state.machines[place];
@@ -217,7 +217,8 @@ impl Network {
         SimTransport::new(self.clone(), place, boot)
     }
 
-    /// The process on this machine is that member. Returns whether frames for it come here: a member's first machine stays its home.
+    /// Records which member runs on a machine. Returns whether its frames are routed there, which holds only
+    /// for its first machine, its home.
     pub(crate) fn identify(&self, place: usize, member: MemberId, name: &str) -> bool {
         let mut state = self.lock();
         let machine = &mut state.machines[place];
@@ -229,22 +230,23 @@ impl Network {
         self.lock().homes.get(&member).copied()
     }
 
-    /// From now on, these peer URLs lead to that machine.
+    /// Routes these peer URLs to machine `place`.
     pub(crate) fn register(&self, peer_urls: &[String], place: usize) {
         self.lock().urls.extend(peer_urls.iter().map(|url| (url.clone(), place)));
     }
 
-    /// The machine that a member's peer URLs lead to.
+    /// Returns the machine that a member's peer URLs resolve to.
     pub(crate) fn place_of(&self, member: &Member) -> Option<usize> {
         self.lock().place_of(member)
     }
 
-    /// From now on, the process on this machine gets its member's frames from those who cannot dial that member's home.
+    /// Opens the fallback connections of this machine's process, so that it receives its member's frames from
+    /// peers that cannot reach the member's home.
     pub(crate) fn subscribe(&self, place: usize) {
         self.lock().machines[place].subscribes = true;
     }
 
-    /// The machine's frames name this cluster from now on.
+    /// Sets the cluster ID in the machine's frames.
     pub(crate) fn set_cluster(&self, place: usize, cluster: ClusterId) {
         self.lock().clusters.insert(place, cluster);
     }
@@ -262,14 +264,14 @@ impl Network {
         self.lock().drop_in_flight(|packet| packet.to == place);
     }
 
-    /// A machine is down: what arrives for it is lost. What it sent before is still in flight.
+    /// Marks a machine as down, so that frames for it are lost. Frames that it has sent stay in flight.
     pub(crate) fn detach(&self, place: usize) {
         let machine = &mut self.lock().machines[place];
         (machine.node, machine.inbox, machine.donor) = (None, None, None);
     }
 
-    /// Like `detach`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members
-    /// that can reach it learn after its last frames.
+    /// Like `detach`, but the machine stays up and refuses connections. Peers that can reach it notice this
+    /// after the member's last frames have arrived.
     pub(crate) fn process_ends(&self, place: usize) {
         self.detach(place);
         let state = self.lock();
@@ -294,8 +296,8 @@ impl Network {
         }
     }
 
-    /// A machine loses power: the queues of its links are lost. A link of 20 bytes a millisecond would
-    /// otherwise deliver frames of a crashed leader for a minute.
+    /// Drops the send queues of a machine that has lost power. Otherwise a link of 20 bytes per millisecond
+    /// would deliver a crashed leader's frames for a minute.
     pub(crate) fn cut_power(&self, place: usize) {
         let mut state = self.lock();
         let now = crate::clock::simulated_now();
@@ -305,7 +307,7 @@ impl Network {
         }
     }
 
-    /// Nothing gets from one to the other until then; the other direction is left as it is.
+    /// Drops all frames from `from` to `to` until `until`. The opposite direction is unaffected.
     pub fn cut(&self, from: MemberId, to: MemberId, until: Duration) {
         self.link(from, to, |link| link.cut_until = link.cut_until.max(until));
     }
@@ -321,18 +323,18 @@ impl Network {
         });
     }
 
-    /// What gets from one to the other before that arrives then.
+    /// Holds back all frames from `from` to `to` until `until`.
     pub fn clog(&self, from: MemberId, to: MemberId, until: Duration) {
         self.link(from, to, |link| link.clogged_until = link.clogged_until.max(until));
     }
 
-    /// Of a kind, so many in a million are lost until then.
+    /// Drops frames of one kind at a rate of `per_million`, until `until`.
     pub fn lose(&self, from: MemberId, to: MemberId, kind: FrameKind, per_million: u32, until: Duration) {
         self.link(from, to, |link| link.losses.push((kind, per_million, until)));
     }
 
-    /// The last answer to a heartbeat that confirms reads which was sent from one to the other, if any, arrives again
-    /// each so often until then.
+    /// Redelivers the last response to a read-index heartbeat on this link, if any, at intervals of `each`
+    /// until `until`.
     pub fn repeat_answer(&self, from: MemberId, to: MemberId, each: Duration, until: Duration) {
         let mut state = self.lock();
         let link = (state.homes[&from], state.homes[&to]);
@@ -347,7 +349,7 @@ impl Network {
         }
     }
 
-    /// Ends all cuts, clogs and losses of the plan; the network profile stays.
+    /// Ends all planned cuts, clogs and losses. The network profile is unchanged.
     pub fn heal(&self) {
         for link in self.lock().links.values_mut() {
             (link.cut_until, link.clogged_until) = (Duration::ZERO, Duration::ZERO);
@@ -356,7 +358,7 @@ impl Network {
         }
     }
 
-    /// The network profile becomes a calm one. Frames in flight arrive as they would have.
+    /// Switches to the calm version of the profile. Frames in flight are unaffected.
     pub fn calm(&self) {
         let mut state = self.lock();
         state.profile = state.profile.calm();
@@ -375,7 +377,7 @@ impl Network {
         self.link(from, to, |link| link.slowness = times);
     }
 
-    /// When the last of the frames arrives that are on their way now.
+    /// Returns the arrival time of the last frame in flight.
     pub fn last_arrival(&self) -> Duration {
         self.lock().in_flight.keys().next_back().map_or(Duration::ZERO, |(arrives, _)| *arrives)
     }
@@ -391,12 +393,12 @@ impl Network {
         state.inbox_at(*state.homes.get(&member)?)
     }
 
-    /// What became of frames so far.
+    /// Returns the frame counts so far.
     pub fn counts(&self) -> FrameCounts {
         self.lock().counts
     }
 
-    /// Delivers frames when they arrive. Ends with the run.
+    /// Delivers frames at their arrival times, until the run ends.
     pub async fn deliver_all(self) {
         loop {
             let (next, earlier) = {
@@ -456,7 +458,7 @@ fn links(size: usize, profile: &NetworkProfile) -> BTreeMap<(Address, Address), 
     let mut links: BTreeMap<_, _> =
         Link::all(size).map(|link| ((link.from, link.to), LinkState::whole())).collect();
     for SlowLink { link, times } in &profile.slow_links {
-        // A case whose members were taken away may still name their links.
+        // A shrunk case may still name the links of members that it no longer has.
         links.entry((link.from, link.to)).and_modify(|link| link.slowness = *times);
     }
     links

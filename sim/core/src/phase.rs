@@ -1,9 +1,9 @@
-//! The phases of a run: faults are injected, the cluster recovers, clients are quiet, all have ended.
+//! The phases of a run: faults, recovery, quiet and ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-/// The phase of a run, for its clients. Cheap to clone; all clones are the same.
+/// The current phase of a run, as its clients see it. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct Phase {
     step: Arc<AtomicU8>,
@@ -11,7 +11,7 @@ pub struct Phase {
 }
 
 impl Phase {
-    /// The run's settings let requests queue for longer than the shortest client timeout.
+    /// Records that the run's settings let requests queue for longer than the shortest client timeout.
     pub(crate) fn saturate(&self) {
         self.is_saturated.store(true, Ordering::Relaxed);
     }
@@ -20,17 +20,17 @@ impl Phase {
         self.is_saturated.load(Ordering::Relaxed)
     }
 
-    /// No more faults are injected.
+    /// Enters the recovery phase, in which no faults are injected.
     pub fn recover(&self) {
         self.step.store(1, Ordering::Relaxed);
     }
 
-    /// Clients send no new requests; watchers read on.
+    /// Enters the quiet phase, in which clients send no new requests but watchers keep reading.
     pub fn quiet(&self) {
         self.step.store(2, Ordering::Relaxed);
     }
 
-    /// Watchers end too.
+    /// Ends the run, which also stops the watchers.
     pub fn end(&self) {
         self.step.store(3, Ordering::Relaxed);
     }
@@ -40,12 +40,12 @@ impl Phase {
         self.step.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether clients are to send no new requests.
+    /// Whether clients must stop sending new requests.
     pub fn is_quiet(&self) -> bool {
         self.step.load(Ordering::Relaxed) > 1
     }
 
-    /// Whether all is over.
+    /// Whether the run has ended.
     pub fn has_ended(&self) -> bool {
         self.step.load(Ordering::Relaxed) > 2
     }

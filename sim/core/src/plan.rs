@@ -1,9 +1,8 @@
-//! The plan: which faults a run has, and when. It is drawn before the run, so that it can be run again with fewer
-//! faults.
+//! The fault plan of a run. It is drawn in advance, so that the run can be repeated with fewer faults.
 //!
-//! A plan is plain data. Every fault has its own duration, so any of them can be left out without a change to the
-//! others. Each is drawn from a stream of its own (its class and its ordinal in the class), so that one more class, or
-//! one fault less in another class, does not change it.
+//! A plan is plain data. Every fault has its own duration, so any fault can be removed without affecting the
+//! others. Each is drawn from its own stream, named by its class and its ordinal in the class, so adding a
+//! class or removing a fault does not change it.
 //!
 //! Faults are drawn independently of each other and of the cluster's features, so they can add up to more than it survives.
 //! `run::tolerance` then waives progress, and only that.
@@ -21,27 +20,27 @@ use crate::random::Seed;
 use draw::Targets;
 use serde::{Deserialize, Serialize};
 
-/// Faults begin until then; after that the cluster is healed and must recover.
+/// The possible durations of the fault phase, after which the cluster is healed and must recover.
 const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
 
-/// As above, of a cluster that is founded from a backup.
+/// The duration of the fault phase for a cluster that is restored from a backup.
 const RESTORATION_MS: u64 = 2000;
 
 /// The share of runs in which most faults hit one member.
 const FAVORITE_PER_MILLION: u32 = 250_000;
 
-/// Of the runs in which a member gets an old image.
+/// Among the runs in which a member gets an old image, the share in which all members do.
 const ALL_OLD_IMAGES_PER_MILLION: u32 = 300_000;
 
-/// The faults of a run, in order of time.
+/// The faults of a run, in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// Each with when it happens.
+    /// The faults and their times.
     pub faults: Vec<PlannedFault>,
-    /// When the cluster is healed, from the start.
+    /// When the cluster is healed, measured from the start of the run.
     pub ends_ms: u64,
-    /// What is not healed then, but only once every client was served without it.
+    /// The failures that remain after `ends_ms`, until every client has been served.
     #[serde(rename = "aftermath")]
     pub liveness: Liveness,
 }
@@ -61,7 +60,7 @@ fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<Plan
 }
 
 impl Plan {
-    /// A plan for so many members.
+    /// Draws a plan for a cluster of `members`.
     pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
         let mut places: Vec<usize> = (0..members).collect();
         seed.stream("plan/fragile").shuffle(&mut places);
@@ -77,12 +76,12 @@ impl Plan {
         if seed.stream("plan/all old images").happens(ALL_OLD_IMAGES_PER_MILLION) {
             faults.extend(old_images_of_the_others(&faults, members));
         }
-        // Stable: of two at one time, the class that is named first.
+        // The sort is stable, so simultaneous faults stay in class order.
         faults.sort_by_key(|planned| planned.at_ms);
         Plan { faults, ends_ms, liveness: Liveness::draw(seed, &targets) }
     }
 
-    /// For a cluster that is founded from a backup: machines fail as they begin, and a little later.
+    /// Draws a plan for a restored cluster, whose machines fail during the restore and shortly after it.
     pub fn of_restoration(seed: Seed, members: usize) -> Plan {
         const LATER: [FaultClass; 5] = [
             FaultClass::Kills,
@@ -107,7 +106,7 @@ impl Plan {
         Plan { faults, ends_ms: RESTORATION_MS, liveness: Liveness::default() }
     }
 
-    /// The members whose memory is to be damaged.
+    /// Returns the members whose memory the plan corrupts.
     pub fn damaged_memories(&self) -> impl Iterator<Item = usize> {
         self.faults.iter().filter_map(|planned| match planned.fault {
             Fault::DamageMemory { member, .. } => Some(member),
@@ -115,10 +114,10 @@ impl Plan {
         })
     }
 
-    /// Whether it can be run with so many members.
+    /// Checks that the plan can run on a cluster of `members`.
     ///
     /// # Errors
-    /// The first fault, by its place, that names a member that does not exist, or replaces the only one.
+    /// Fails if a fault names a nonexistent member, or replaces the only member.
     pub fn check(&self, members: usize) -> Result<(), String> {
         for (place, PlannedFault { fault, .. }) in self.faults.iter().enumerate() {
             let named = fault.members();

@@ -3,5 +3,5 @@
 /// The name of every probe in the sources, sorted.
 pub const PROBES: &[&str] = include!(concat!(env!("OUT_DIR"), "/probes.rs"));
 
-/// Those that a directed test requires (`detcd_engine::simulation::require_probe`).
+/// The probes that a directed test requires (`detcd_engine::simulation::require_probe`).
 pub(crate) const DIRECTED: &[&str] = include!(concat!(env!("OUT_DIR"), "/directed.rs"));

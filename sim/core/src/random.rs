@@ -1,5 +1,5 @@
-//! Streams of random numbers, one for each concern: one more draw in one place does not change the others' sequences,
-//! so that a plan of faults stays the same after a small edit of a workload.
+//! Independent random streams, one per concern. An extra draw from one stream does not affect the others, so
+//! a fault plan survives a small change to a workload.
 
 use detcd_engine::random::Random;
 use serde::{Deserialize, Serialize};
@@ -13,17 +13,18 @@ use twox_hash::XxHash3_128;
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The stream of a concern. Names are never changed: the seeds that are kept would mean something else.
+    /// Returns the stream named `concern`. Names must never change, or saved seeds would produce different
+    /// runs.
     pub fn stream(self, concern: &str) -> Stream {
         let hash = XxHash3_128::oneshot_with_seed(self.0, concern.as_bytes());
         Stream(Random::new(u64::try_from(hash >> 64).expect("the high half of 128 bits")))
     }
 }
 
-/// The mean of `Stream::delay`, in typical delays: what many of them take, one after the other.
+/// The mean of `Stream::delay`, as a multiple of the typical delay.
 pub const MEAN_DELAY: u64 = 4;
 
-/// The longest of them, in typical delays.
+/// The maximum of `Stream::delay`, as a multiple of the typical delay.
 pub const LONGEST_DELAY: u64 = 96;
 
 /// The random numbers of one concern.
@@ -31,40 +32,39 @@ pub const LONGEST_DELAY: u64 = 96;
 pub struct Stream(Random);
 
 impl Stream {
-    /// Any number.
+    /// Returns a uniformly random number.
     pub fn any(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// A number in a range that is not empty.
+    /// Returns a random number in `range`, which must not be empty.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
         range.start + self.0.below(range.end - range.start)
     }
 
-    /// A place in something of this length, which is not 0.
+    /// Returns a random index below `length`, which must not be 0.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.0.below(length as u64)).expect("below a usize")
     }
 
-    /// One of these.
+    /// Returns a random element of `choices`.
     pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.index(choices.len())]
     }
 
-    /// True this many times in a million.
+    /// Returns `true` with a probability of `per_million` in a million.
     pub fn happens(&mut self, per_million: u32) -> bool {
         self.0.below(1_000_000) < u64::from(per_million)
     }
 
-    /// A delay that is mostly near `typical` and now and then far beyond it: each doubling is half as likely, up to
-    /// 64 times as long.
+    /// Returns a heavy-tailed delay around `typical`. Each doubling is half as likely, up to a factor of 64.
     pub fn delay(&mut self, typical: Duration) -> Duration {
         let micros = u64::try_from(typical.as_micros()).expect("a short delay").max(1);
         let tail = self.any().leading_ones().min(6);
         Duration::from_micros(self.within(micros / 2..micros + micros / 2 + 1) << tail)
     }
 
-    /// Shuffled in place.
+    /// Shuffles `items` in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {
             items.swap(end, self.index(end + 1));
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concerns_have_streams_of_their_own() {
+    fn streams_differ_by_seed_and_name() {
         let draw = |seed, concern| Seed(seed).stream(concern).any();
         assert_eq!(draw(1, "disk"), draw(1, "disk"));
         assert_ne!(draw(1, "disk"), draw(1, "network"));
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_have_a_tail_and_an_end() {
+    fn delays_have_bounded_heavy_tail() {
         let mut stream = Seed(3).stream("test");
         let mut delays: Vec<u128> =
             (0..10_000).map(|_| stream.delay(Duration::from_millis(10)).as_millis()).collect();

@@ -52,22 +52,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A run in which every promise was kept.
+/// The result of a run in which all invariants held.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Two runs of a seed have the same.
+    /// The trace hash, which is the same for every run of a seed.
     pub trace: u128,
     /// Events in the trace.
     pub events: u64,
-    /// Its simulated time.
+    /// The simulated duration of the run.
     pub simulated: Duration,
-    /// Calls of clients.
+    /// The number of client calls.
     pub calls: usize,
-    /// Of these, those whose outcome is known.
+    /// The number of calls that succeeded or were rejected.
     pub answered: usize,
     /// The faults of the plan that were injected.
     pub faults: usize,
-    /// States of one member compared with another's.
+    /// The number of state hash comparisons between members.
     pub compared: u64,
     /// Frames delivered.
     pub frames: u64,
@@ -85,14 +85,14 @@ struct Run {
     trace: Trace,
 }
 
-/// The clusters and the history of a run, for the thread that started it: they are there even if the run panicked.
+/// Gives the spawning thread access to a run's clusters and history, even after the run has panicked.
 #[derive(Clone, Default)]
 pub(crate) struct RunHandles(Arc<Mutex<Handles>>);
 
 #[derive(Default)]
 struct Handles {
     first: Option<(Cluster, History)>,
-    /// Those that a last phase has founded.
+    /// The clusters that the last phases have created.
     later: Vec<Cluster>,
 }
 
@@ -103,7 +103,7 @@ impl Handles {
 }
 
 impl RunHandles {
-    /// What so many clients and the network counted until now.
+    /// Returns the counts of the first `clients` clients and of the network.
     pub(crate) fn counts(&self, clients: usize) -> (Vec<ClientCounts>, FrameCounts) {
         match &self.0.lock().expect("no panic while it is held").first {
             Some((cluster, history)) => (history.counts(clients), cluster.network().counts()),
@@ -115,24 +115,24 @@ impl RunHandles {
         self.0.lock().expect("no panic while it is held").later.push(cluster.clone());
     }
 
-    /// Stops every member for good.
+    /// Stops every member permanently.
     fn hold_all(&self) {
         for cluster in self.0.lock().expect("no panic while it is held").clusters() {
             (0..cluster.size()).for_each(|place| cluster.hold(place));
         }
     }
 
-    /// Ends the members.
+    /// Kills all members and drops the handles.
     pub(crate) fn clear(&self) {
         let handles = std::mem::take(&mut *self.0.lock().expect("no panic while it is held"));
         handles.clusters().for_each(Cluster::clear);
     }
 }
 
-/// One run, inside the simulator.
+/// Executes one run inside the simulator.
 ///
 /// # Errors
-/// The promise that was broken.
+/// Returns the violated invariant.
 pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Result<Report, String> {
     let Case { swarm, calls_max, .. } = case;
     let cluster = Cluster::new(&swarm, &trace);
@@ -194,7 +194,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     })
 }
 
-/// How the faults of a run and the recovery from them have ended.
+/// The outcome of a run's fault and recovery phases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ending {
     AtRest,
@@ -211,7 +211,7 @@ async fn end(clients: &mut Vec<JoinHandle<()>>) {
     }
 }
 
-/// On a machine of its own, or where everything runs.
+/// Spawns a task on node `home`, or else on the current node.
 fn spawn_at(home: Option<&NodeHandle>, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     match home {
         Some(home) => home.spawn(work),
@@ -262,7 +262,7 @@ impl Run {
         restored.goes_on().await
     }
 
-    /// The readers of the event log.
+    /// Starts an event log reader for each data member.
     fn start_readers(&self) -> Vec<JoinHandle<()>> {
         let start = |member| {
             let (transport, home) =
@@ -272,9 +272,11 @@ impl Run {
         (0..self.cluster.data_members()).map(start).collect()
     }
 
-    /// Each is drawn for some of the runs. Nothing can follow a lasting fault, a limited disk or a salvage.
+    /// Runs the last phases that this seed draws. No phase can follow a lasting fault, a limited disk or a
+    /// salvage.
     async fn last_phases(&self) -> Result<(), String> {
-        // Their bounds on elections leave no room for moves to a preferred member.
+        // Clear the priorities, because the phases' bounds on elections do not allow for transfers to a
+        // preferred member.
         for place in (0..self.cluster.size()).filter(|place| self.swarm.priorities.get(*place) > Some(&0)) {
             self.cluster.set_priority(place, 0);
             self.restart(place);
@@ -302,7 +304,7 @@ impl Run {
         }
     }
 
-    /// The transport of one client, by its place, or of a reader of the event log.
+    /// Builds the transport for a client, or for an event log reader if `client` is `None`.
     fn client_transport(&self, whose: &str, client: Option<usize>) -> Arc<dyn ClientTransport> {
         let load = &self.swarm.load;
         let administers = client.is_some_and(|place| load.clients[place] == Role::Users);
@@ -319,7 +321,8 @@ impl Run {
         }
     }
 
-    /// Watching clients, which read on to the very end, and the others.
+    /// Starts the clients. Returns the tasks of the watchers, which read until the run ends, and those of the
+    /// others.
     fn start_clients(&self, calls_max: Option<u64>) -> (Vec<JoinHandle<()>>, Vec<JoinHandle<()>>) {
         let load = Arc::new(self.swarm.load.clone());
         let (mut watchers, mut others) = (Vec::new(), Vec::new());

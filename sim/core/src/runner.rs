@@ -1,8 +1,7 @@
 //! Runs a case and returns its outcome.
 //!
-//! Each run has a thread of its own, so that no state of a thread passes from one run to the next: neither the keys
-//! of the standard library's hash maps nor a seeded bug nor the counts of probes. A panic of a run is the
-//! promise that it broke.
+//! Each run has its own thread, so no thread-local state (hash map keys, the seeded bug, probe counts)
+//! carries over to the next run. A panic in a run is reported as a violation.
 
 use crate::bugs;
 use crate::case::Case;
@@ -22,25 +21,25 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 use std::time::Duration;
 
-/// A run that takes longer, in simulated time, hangs.
+/// A run that exceeds this simulated time is considered hung.
 const LONGEST: Duration = Duration::from_secs(900);
-/// As a process's first thread has.
+/// The stack size of a process's main thread.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
-/// What every checker's text begins with.
+/// The prefix of every checker's failure message.
 const BROKEN: &str = "invariant violated: ";
-/// Between an assertion's words and its place.
+/// Separates an assertion's message from its location.
 const PANICKED: &str = "\nasserted at ";
 
-/// A promise that a run broke.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// The promise, and how it was broken.
+    /// The invariant, and how it was violated.
     pub text: String,
 }
 
 impl Broken {
-    /// The promise alone: the same for every run that breaks it, whatever the values. Of an assertion, its file and
-    /// its words up to the first value.
+    /// Returns a name that is the same for every violation of the invariant. For an assertion, it is the file
+    /// and the message up to the first value.
     pub fn name(&self) -> String {
         if let Some(promise) = Promise::of(&self.text) {
             return promise.name().to_owned();
@@ -57,26 +56,26 @@ impl Broken {
     }
 }
 
-/// What was counted in a run, whether or not it kept its promises.
+/// The counters of a run, whether it passed or failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     /// Rare states (`probes`), and how often each was reached.
     pub probes: BTreeMap<&'static str, u64>,
-    /// One for each client, by its place.
+    /// The counts of each client, by index.
     pub clients: Vec<ClientCounts>,
     /// Frames between members.
     pub frames: FrameCounts,
 }
 
-/// Runs a case; the trace records it.
+/// Runs a case and records its events in `trace`.
 ///
 /// # Errors
-/// A promise was broken, or an assertion did not hold.
+/// Fails if an invariant is violated or an assertion fails.
 pub fn run_case(case: &Case, trace: &Trace) -> Result<Report, Broken> {
     run_observed(case, trace).0
 }
 
-/// Runs a case as `run_case` does. What was counted is there even if a promise was broken.
+/// Like `run_case`, but also returns the counters, even after a violation.
 pub fn run_observed(case: &Case, trace: &Trace) -> (Result<Report, Broken>, Observed) {
     let (seed, clients) = (case.swarm.seed.0, case.swarm.load.clients.len());
     on_new_thread(seed, || {
@@ -138,7 +137,7 @@ impl Simulator {
     /// Ends all tasks; `kill_nodes` must kill the nodes that the run created. Otherwise a sleeping task and its timer would
     /// keep each other alive.
     pub fn clear(self, kill_nodes: impl FnOnce()) {
-        // A task may panic again for the reason of the failure.
+        // A task may panic again for the same reason that the run failed.
         let _ = catch_unwind(AssertUnwindSafe(|| {
             self.runtime.block_on(async {
                 Handle::current().kill(self.world.id());
@@ -150,7 +149,7 @@ impl Simulator {
 
 /// Probes are counted by thread, so this must run on the thread of the run.
 fn observe(outcome: &Result<Report, String>, clients: usize, handles: &RunHandles) -> Observed {
-    // The report of a run that succeeded has taken them.
+    // A successful run has already moved the probes into its report.
     let probes = outcome.as_ref().map_or_else(|_| take_probes(), |report| report.probes.clone());
     // A panic of the run may have poisoned a lock.
     let counts = catch_unwind(AssertUnwindSafe(|| handles.counts(clients)));
@@ -160,12 +159,13 @@ fn observe(outcome: &Result<Report, String>, clients: usize, handles: &RunHandle
 
 thread_local! {
     static IN_RUN: Cell<bool> = const { Cell::new(false) };
-    /// Where the last panic of this thread was.
+    /// The location of this thread's last panic.
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
     static FIRST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A panic of a run is a verdict and is reported once, with all that belongs to it; others are reported as usual.
+/// Installs a hook that records panics in runs, so that each is reported once with its context. Other panics
+/// are printed as usual.
 fn capture_panics() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
@@ -211,21 +211,21 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     format!("{text}{PANICKED}{}", PANICKED_AT.with_borrow(Clone::clone))
 }
 
-/// A case that failed, and what happened in it.
+/// A failed case and its events.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Which.
+    /// The case that failed.
     pub case: Case,
-    /// What it broke.
+    /// The violation.
     pub broken: Broken,
-    /// Everything that happened, from a second run of it.
+    /// All events, recorded in a second run.
     pub events: Vec<Event>,
-    /// What the second run broke, where that was something else: the run is not determined by its case.
+    /// The second run's result if it differed, which means that the run is not deterministic.
     pub otherwise: Option<String>,
 }
 
 impl Failure {
-    /// Runs a case that failed once more, to see what happens.
+    /// Reruns a failed case to record its events.
     pub fn study(case: &Case, broken: Broken) -> Box<Failure> {
         let trace = Trace::keeping();
         let again = run_case(case, &trace);
@@ -252,7 +252,7 @@ impl fmt::Display for Failure {
 /// Runs the case of a seed.
 ///
 /// # Errors
-/// A promise was broken, or an assertion did not hold.
+/// Fails if an invariant is violated or an assertion fails.
 pub fn run(seed: u64) -> Result<Report, Box<Failure>> {
     let case = Case::draw(seed);
     run_case(&case, &Trace::default()).map_err(|broken| Failure::study(&case, broken))
@@ -261,7 +261,7 @@ pub fn run(seed: u64) -> Result<Report, Box<Failure>> {
 /// Runs a case twice and compares the runs event by event.
 ///
 /// # Errors
-/// What it broke, or the first event that differed.
+/// Returns the violation, or the first event that differed.
 pub fn run_twice(case: &Case) -> Result<Report, Broken> {
     let first_trace = Trace::linking();
     let first = run_case(case, &first_trace)?;
@@ -273,8 +273,8 @@ pub fn run_twice(case: &Case) -> Result<Report, Broken> {
     Err(Broken { text: difference(case, &first_trace, &second_trace) })
 }
 
-/// Where two runs of a case differed first, in words. The first was not kept: a third run shows what it was, if it goes
-/// the same way.
+/// Describes the first difference between two runs of a case. The first run's events were not kept, so a
+/// third run recovers them if it matches the first.
 fn difference(case: &Case, first: &Trace, second: &Trace) -> String {
     let seed = case.swarm.seed.0;
     let broken = format!("{BROKEN}runs are deterministic, but seed {seed} was not:");
@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promise_has_one_name_whatever_the_values() {
+    fn violation_name_ignores_values() {
         for (text, name) in [
             (
                 "invariant violated: a term has at most one leader, but in term 3 there are m0 and m1",

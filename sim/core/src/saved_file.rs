@@ -1,4 +1,4 @@
-//! A backup: the file that a client of `Maintenance.Snapshot` has at the end.
+//! A backup file, as received by a client of `Maintenance.Snapshot`.
 
 use crate::check::Promise;
 use detcd_engine::bbolt::Reader;
@@ -6,15 +6,15 @@ use detcd_engine::etcd_file::Contents;
 use detcd_engine::storage::FlushChunk;
 use std::fmt::Debug;
 
-/// Behind the pages.
+/// The size of the checksum that follows the pages.
 const CHECKSUM_BYTES: usize = 32;
 
-/// A file that was saved whole, and what its member was at before it was asked.
+/// A complete backup file.
 #[derive(Clone, Debug)]
 pub struct SavedFile {
-    /// A revision.
+    /// The member's revision before the backup was requested.
     pub revision_before: i64,
-    /// With the checksum at the end.
+    /// The file's contents, including the trailing checksum.
     pub bytes: Vec<u8>,
 }
 
@@ -24,15 +24,15 @@ impl SavedFile {
         self.bytes.split_at(self.bytes.len().saturating_sub(CHECKSUM_BYTES))
     }
 
-    /// What is in it.
+    /// Parses the file.
     ///
     /// # Errors
-    /// It is no file that can be restored.
+    /// Fails if the file cannot be restored.
     pub fn contents(&self) -> Result<Contents, String> {
         Contents::read(&mut self.reader()?).map_err(unreadable)
     }
 
-    /// The index and then the values, in two passes like `detcd restore`.
+    /// Reads the index and then the values, in two passes like `detcd restore`.
     pub(crate) fn paged_contents(&self) -> Result<(Contents, Vec<FlushChunk>), String> {
         let (contents, mut values) =
             (Contents::read_paged(&mut self.reader()?).map_err(unreadable)?, Vec::new());

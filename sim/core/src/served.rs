@@ -1,10 +1,10 @@
-//! The second tier. Members serve gRPC, with the real services on the simulated tonic, and
-//! clients call it over madsim's network, each from a machine of its own.
+//! The `server` tier. Members run the real gRPC services on the simulated tonic, and each client calls them
+//! from its own machine over madsim's network.
 //!
-//! The first tier, without services, is faster and calls members directly; workloads, faults and checkers are the same
-//! in both. Here there are also faults between a client and a member: long delays, links that are cut in
-//! one direction or both, clients that hang up, responses that no client reads. Members still talk to each other over
-//! `network`, as madsim's cannot lose, duplicate or corrupt a frame.
+//! The `members` tier is faster and calls members directly. Both have the same workloads, faults and
+//! checkers. This tier adds faults between clients and members: long delays, links that are cut in one or
+//! both directions, disconnects, and unread responses. Peer traffic still uses `network`, because madsim's
+//! network cannot lose, duplicate or corrupt a frame.
 
 mod calls;
 mod links;
@@ -17,51 +17,52 @@ pub(crate) use links::Links;
 use crate::random::Seed;
 use serde::{Deserialize, Serialize};
 
-/// Of all runs, so many serve gRPC.
+/// The share of runs that serve gRPC.
 const SERVER_PER_MILLION: u32 = 125_000;
-/// As far as HTTP/2's window of 64 KiB goes with small responses.
+/// About the number of small responses that fit in HTTP/2's window of 64 KiB.
 const WINDOW: usize = 64;
 
 /// Which part of the server is simulated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum Tier {
-    /// Members alone.
+    /// Members without their gRPC services.
     #[default]
     Members,
-    /// Its services too.
+    /// Members with their gRPC services.
     Server(Served),
 }
 
-/// What a run that serves gRPC varies besides.
+/// The additional settings of a run that serves gRPC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Served {
-    /// How long a message takes between a client and a member, at most; 1 ms at least.
+    /// The maximum delay of a message between a client and a member. The minimum is 1 ms.
     #[serde(rename = "way_ms_max")]
     pub delay_ms_max: u64,
-    /// So many responses of a stream may be in flight to a client that reads none: HTTP/2's window.
+    /// How many unread responses a stream may have in flight. Models HTTP/2's flow control window.
     pub window: usize,
-    /// Keepalives that have a stream to themselves, half-closed at once. The rest share one.
+    /// The share of keepalives that use their own stream, which is half-closed immediately. The others share
+    /// one.
     pub lone_keepalives_per_million: u32,
-    /// When clients do not reach members.
+    /// The planned partitions between clients and members.
     pub cuts: Vec<ClientCut>,
 }
 
-/// A client does not reach a member for a while.
+/// A temporary partition between a client and a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientCut {
-    /// From the start.
+    /// The time since the start of the run.
     pub at_ms: u64,
-    /// Which client. One that is not there loses nothing.
+    /// The index of the client. The cut is ignored if there is no such client.
     pub client: usize,
-    /// Which member, likewise.
+    /// The index of the member. The cut has no effect if there is no such member.
     pub member: usize,
-    /// What does not arrive.
+    /// The direction that is cut.
     #[serde(rename = "way")]
     pub direction: Direction,
-    /// For how long.
+    /// The duration of the cut.
     pub for_ms: u64,
 }
 
@@ -73,12 +74,12 @@ pub enum Direction {
     There,
     /// To the client.
     Back,
-    /// Either.
+    /// Both directions.
     Both,
 }
 
 impl Tier {
-    /// The tier of a seed: so many members and clients, for so long.
+    /// Draws the tier for a run with these numbers of members and clients, whose faults end at `ends_ms`.
     pub fn draw(seed: Seed, members: usize, clients: usize, ends_ms: u64) -> Tier {
         if Tier::is_served(seed) {
             Tier::Server(Served::draw(seed, members, clients, ends_ms))
@@ -91,7 +92,7 @@ impl Tier {
         seed.stream("tier").happens(SERVER_PER_MILLION)
     }
 
-    /// Sets every setting to its baseline. The tier and the cuts stay.
+    /// Resets every setting to its baseline, except the tier and the cuts.
     pub(crate) fn reset_to_baseline(&mut self) {
         if let Tier::Server(served) = self {
             *served = Served { cuts: std::mem::take(&mut served.cuts), ..Served::baseline() };
@@ -100,7 +101,7 @@ impl Tier {
 }
 
 impl Served {
-    /// That of a seed.
+    /// Draws the settings from `seed`.
     pub fn draw(seed: Seed, members: usize, clients: usize, ends_ms: u64) -> Served {
         let mut stream = seed.stream("served");
         let delay_ms_max = stream.pick(&[2, 5, 10, 60]);
@@ -120,7 +121,7 @@ impl Served {
         Served { delay_ms_max, window, lone_keepalives_per_million, cuts }
     }
 
-    /// The baseline.
+    /// Returns the baseline settings.
     pub fn baseline() -> Served {
         Served { delay_ms_max: 2, window: WINDOW, lone_keepalives_per_million: 0, cuts: Vec::new() }
     }

@@ -1,9 +1,9 @@
-//! Makes a failing case small: fewer faults, fewer members, fewer clients with fewer calls, settings at their
-//! baseline, less time. What is left is what the failure needs.
+//! Minimizes a failing case: fewer faults, members, clients and calls, baseline settings, and less time. Only
+//! the parts that the failure needs remain.
 //!
-//! Delta debugging, greedily: leave out the larger half, then smaller and smaller pieces, and keep whatever still
-//! breaks the *same* promise. One round over everything is followed by another as long as something went: a fault may
-//! be needless once a member is left out.
+//! It uses greedy delta debugging: remove large pieces first and then smaller ones, and keep every reduction
+//! that still violates the *same* invariant. Rounds repeat until none makes progress, because removing a
+//! member can make a fault unnecessary.
 
 use crate::case::Case;
 use crate::plan::Liveness;
@@ -11,22 +11,22 @@ use crate::served::{Served, Tier};
 use serde_json::Value;
 use std::fmt;
 
-/// Less than this of a run is not worth taking away.
+/// The smallest reduction in time that is worth trying.
 const TIME_STEP_MS: u64 = 250;
 
 /// Shrinks one case.
 pub struct Shrinker<'a> {
-    /// The smallest that still breaks the promise.
+    /// The smallest case so far that still violates the invariant.
     case: Case,
-    /// Whether a case breaks it.
+    /// Tests whether a case violates the invariant.
     breaks: &'a mut dyn FnMut(&Case) -> bool,
-    /// Called after every step that made it smaller.
+    /// Called after every successful reduction.
     says: &'a mut dyn FnMut(&Size),
     runs: u64,
     runs_max: u64,
 }
 
-/// How large a case is, and how many runs that took.
+/// The size of a case, and the number of runs spent on shrinking it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     /// Faults planned.
@@ -35,7 +35,7 @@ pub struct Size {
     pub members: usize,
     /// Clients.
     pub clients: usize,
-    /// Calls of each in the time in which faults are injected, at most; `None` for as many as they like.
+    /// The maximum number of calls per client during the faults; `None` for no limit.
     pub calls_max: Option<u64>,
     /// Values that differ from the baseline.
     pub changed: usize,
@@ -57,7 +57,8 @@ impl fmt::Display for Size {
     }
 }
 
-/// The smallest case found that still `breaks`, within so many runs. `case` itself is taken to break.
+/// Returns the smallest case found within `runs_max` runs for which `breaks` holds. It is assumed to hold for
+/// `case`.
 pub fn shrink(
     case: &Case,
     runs_max: u64,
@@ -84,7 +85,7 @@ pub fn shrink(
 }
 
 impl Shrinker<'_> {
-    /// Keeps a smaller case if it still breaks.
+    /// Adopts a smaller case if it still fails, and returns whether it did.
     fn attempt(&mut self, case: Case) -> bool {
         if case == self.case || self.runs >= self.runs_max || case.check().is_err() {
             return false;
@@ -99,7 +100,7 @@ impl Shrinker<'_> {
         breaks
     }
 
-    /// Keeps what can be made of the case by `change`, if it still breaks.
+    /// Applies `change` to the current case, and adopts the result if it still fails.
     fn attempt_with(&mut self, change: impl FnOnce(&mut Case)) -> bool {
         let mut case = self.case.clone();
         change(&mut case);
@@ -111,7 +112,7 @@ impl Shrinker<'_> {
         minimize(all, &mut |faults| self.attempt_with(|case| case.swarm.plan.faults = faults.to_vec()));
     }
 
-    /// Of clients from members.
+    /// Removes cuts between clients and members.
     fn fewer_cuts(&mut self) {
         let Tier::Server(served) = self.case.swarm.tier.clone() else { return };
         minimize(served.cuts.clone(), &mut |cuts| {
@@ -120,7 +121,7 @@ impl Shrinker<'_> {
         });
     }
 
-    /// The first ones stay; faults that name another one go with it.
+    /// Tries keeping only the first members, and drops the faults that name the others.
     fn fewer_members(&mut self) {
         for members in [1, 2, 3, 4] {
             if members < self.case.swarm.members && self.attempt_with(|case| keep_members(case, members)) {
@@ -134,7 +135,7 @@ impl Shrinker<'_> {
         minimize(all, &mut |clients| self.attempt_with(|case| case.swarm.load.clients = clients.to_vec()));
     }
 
-    /// Half as many, while that is enough.
+    /// Halves the call limit while the case still fails.
     fn fewer_calls(&mut self) {
         let mut calls = self.case.calls_max.unwrap_or(256);
         while calls >= 1 && self.attempt_with(|case| case.calls_max = Some(calls)) || calls > 16 {
@@ -142,7 +143,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Every setting that can be, at its baseline.
+    /// Resets as many settings as possible to their baseline.
     fn towards_baseline(&mut self) {
         let changed = changed(&self.case);
         let start = self.case.clone();
@@ -152,7 +153,7 @@ impl Shrinker<'_> {
         });
     }
 
-    /// Ends sooner, and what happens comes sooner.
+    /// Ends the run earlier, and moves the faults earlier.
     fn less_time(&mut self) {
         let last_ms = self.case.swarm.plan.faults.last().map_or(0, |planned| planned.at_ms);
         for ends_ms in [last_ms, last_ms + 1000, last_ms + 4000] {
@@ -170,7 +171,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Takes half of the time before a fault, or before the end, away from it and all that follows.
+    /// Tries halving the gap before fault `place`, or before the end, which moves all later events earlier.
     fn sooner(&mut self, place: usize) -> bool {
         let plan = &self.case.swarm.plan;
         let at = |place: usize| plan.faults.get(place).map_or(plan.ends_ms, |planned| planned.at_ms);
@@ -204,8 +205,8 @@ fn keep_members(case: &mut Case, members: usize) {
     case.swarm.plan.faults.retain(|planned| planned.fault.members().iter().all(|named| *named < members));
 }
 
-/// Leaves out pieces of `items`, large ones first, as long as `fails` is true of what is left. Nothing of what
-/// remains can be left out alone.
+/// Removes chunks of `items`, large ones first, as long as `fails` holds for the remainder. In the end, no
+/// single item can be removed.
 #[doc(hidden)]
 pub fn minimize<T: Clone>(mut items: Vec<T>, fails: &mut dyn FnMut(&[T]) -> bool) {
     let mut size = items.len();
@@ -220,14 +221,15 @@ pub fn minimize<T: Clone>(mut items: Vec<T>, fails: &mut dyn FnMut(&[T]) -> bool
                 at += size;
             }
         }
-        // The smallest pieces until none goes: one may have been needed by another that went after it was tried.
+        // Repeat size 1 until nothing is removed, because one removal can enable another that was tried
+        // before.
         if size > 1 || !has_gone {
             size /= 2;
         }
     }
 }
 
-/// The values that differ from the baseline, each by its pointer into the case's JSON.
+/// Returns the JSON pointers of the values that differ from the baseline.
 fn changed(case: &Case) -> Vec<String> {
     let (this, baseline) = (json(case), json(&baseline(case)));
     let mut found = Vec::new();
@@ -242,7 +244,7 @@ fn baseline(case: &Case) -> Case {
     baseline
 }
 
-/// The case, with the baseline value everywhere but in these places.
+/// Returns the case with baseline values everywhere except at `pointers`.
 fn with_only(case: &Case, pointers: &[String]) -> Option<Case> {
     let (this, mut merged) = (json(case), json(&baseline(case)));
     for pointer in pointers {
@@ -277,7 +279,7 @@ mod tests {
         PlannedFault { at_ms, fault: Fault::Kill { member, down_ms: 10 } }
     }
 
-    /// Twenty kills of five members, many clients, and every setting as some seed drew it.
+    /// A case with twenty kills among five members, several clients, and randomly drawn settings.
     fn large() -> Case {
         let mut case = Case::draw(3);
         case.swarm.members = 5;
@@ -291,9 +293,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_what_the_failure_needs() {
+    fn keeps_only_parts_needed_for_failure() {
         let case = large();
-        // It takes two kills of member 1, a client of a queue, and a small segment.
+        // The failure needs two kills of member 1, a queue client, and a small segment size.
         let mut breaks = |case: &Case| {
             let kills =
                 case.swarm.plan.faults.iter().filter(|planned| planned.fault.members() == [1]).count();
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_its_runs_are_used_up() {
+    fn stops_at_run_limit() {
         let mut runs = 0;
         let (_, size) = shrink(
             &large(),
@@ -328,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_more_can_go_alone() {
+    fn minimize_removes_all_unneeded_items() {
         for needed in [&[][..], &[0], &[19], &[3, 4], &[0, 7, 19], &[1, 2, 3, 4, 5, 6]] {
             let items: Vec<usize> = (0..20).collect();
             let mut left = items.clone();

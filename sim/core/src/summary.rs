@@ -1,7 +1,7 @@
-//! One run on one screen: the cluster and its settings, the faults that were injected, what became of members and
-//! clients.
+//! A one-screen summary of a run: the cluster and its settings, the injected faults, and the outcomes for
+//! members and clients.
 //!
-//! It is made of the case, the counts of the run, and the events of its trace, which must have been kept.
+//! It is built from the case, the run's counters, and the events of its trace, which must have been kept.
 
 mod settings;
 pub(crate) mod table;
@@ -17,24 +17,24 @@ use comfy_table::CellAlignment::{Left, Right};
 use comfy_table::Table;
 use std::collections::BTreeMap;
 
-/// Faults in one line.
+/// The number of fault kinds per line.
 const FAULTS_A_LINE: usize = 4;
 
-/// A run, and what came of it.
+/// A run and its results.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary<'a> {
-    /// What was run.
+    /// The case that was run.
     pub case: &'a Case,
-    /// What it came to.
+    /// The run's result.
     pub outcome: &'a Result<Report, Broken>,
-    /// What was counted.
+    /// The run's counters.
     pub observed: &'a Observed,
     /// Every event, in order.
     pub events: &'a [Event],
 }
 
 impl Summary<'_> {
-    /// As text, with a newline at its end.
+    /// Formats the summary, with a trailing newline.
     pub fn text(&self) -> String {
         let mut sections = vec![self.verdict() + &settings::text(self.case), self.faults()];
         sections.push(format!("{}{}", self.members(), self.leaders()));
@@ -54,7 +54,7 @@ impl Summary<'_> {
         }
     }
 
-    /// Each kind of fault with how many were injected, and of how many planned where the run ended before.
+    /// Formats the number of injected faults of each kind, and the planned number if the run ended early.
     fn faults(&self) -> String {
         let mut injected = self.events.iter().filter(|event| event.place == "nemesis").peekable();
         let mut kinds: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
@@ -75,7 +75,7 @@ impl Summary<'_> {
         format!("faults: {}\n{table}", of(done, all))
     }
 
-    /// How often each member started, went down and led, and how it stood at the end.
+    /// Formats how often each member started, went down and led, and its final state.
     fn members(&self) -> String {
         let mut table = Table::new();
         let head = ["member", "starts", "power losses", "kills", "stops", "exits", "led", "at the end"];
@@ -115,7 +115,7 @@ impl Summary<'_> {
         }
     }
 
-    /// Clients of a role together.
+    /// Formats the clients' counts, grouped by role.
     fn clients(&self) -> String {
         let mut roles: BTreeMap<Role, (usize, ClientCounts)> = BTreeMap::new();
         for (place, role) in self.case.swarm.load.clients.iter().enumerate() {
@@ -158,7 +158,7 @@ impl Summary<'_> {
     }
 }
 
-/// Of what the trace says of a member, the last word on whether it is up and leads.
+/// Returns a member's final state according to its events.
 fn state_at_the_end<'a>(events: impl Iterator<Item = &'a Event>) -> String {
     let (mut state, mut has_disk) = ("never started", true);
     for event in events {
@@ -174,7 +174,7 @@ fn state_at_the_end<'a>(events: impl Iterator<Item = &'a Event>) -> String {
     if has_disk { state.to_owned() } else { format!("{state}, lost its disk") }
 }
 
-/// A count where all were done, and `done/all` where not.
+/// Formats `done/all`, or just the count if both are equal.
 fn of(done: usize, all: usize) -> String {
     if done == all { all.to_string() } else { format!("{done}/{all}") }
 }

@@ -1,5 +1,5 @@
-//! Everything that a run varies, drawn from its seed: the cluster, its settings, the load, and how often which faults
-//! are injected. Each concern draws from a stream of its own.
+//! The parameters of a run, drawn from its seed: the cluster, its settings, the workload and the fault rates.
+//! Each concern draws from its own stream.
 
 mod knobs;
 mod sizes;
@@ -16,26 +16,25 @@ use crate::workload::Load;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// One run, but for what is drawn while it goes.
+/// All parameters of a run that are drawn before it starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Swarm {
-    /// What it was drawn from.
+    /// The seed that the parameters were drawn from.
     pub seed: Seed,
-    /// Members: 1, 3 or 5.
+    /// The number of members: 1, 3 or 5.
     pub members: usize,
     /// The engine's limits and intervals, the same for all members; identities are filled in for each.
     pub knobs: Knobs,
-    /// Of each member where they differ; as many as there are members, or none. What belongs to elections is the same
-    /// for all.
+    /// Per-member overrides of `knobs`, either one for each member or none. The election settings are always
+    /// the same for all.
     pub uneven: Vec<Knobs>,
-    /// How many microseconds each member's clock shows in a true second, before any fault; a million for those that
-    /// are not listed.
+    /// Each member's initial clock rate, in microseconds per true second. Unlisted members have one million.
     pub clocks: Vec<u32>,
-    /// How long a turn of a main loop takes that has more to do at once.
+    /// The duration of a main loop turn that has more work pending.
     #[serde(default)]
     pub busy_turn_us: u64,
-    /// Between two looks whether memory and files hold what was written to them; 0 for never.
+    /// The interval between scrubs of memory and files; 0 for never.
     #[serde(default)]
     pub scrub_interval_ms: u64,
     /// `--pre-vote=false`.
@@ -59,7 +58,8 @@ pub struct Swarm {
     /// Each member's `--leader-priority`; 0 for those that are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub priorities: Vec<u64>,
-    /// Until the faults end, this data member ignores what bfecb36e does not know: the health messages and repair calls.
+    /// Until the faults end, this data member ignores the messages that commit bfecb36e does not support:
+    /// health messages and repair calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub older_peer: Option<usize>,
     /// The engine's constants that are small in this run. All others have their shipped values.
@@ -69,9 +69,9 @@ pub struct Swarm {
     pub network: NetworkProfile,
     /// The disks.
     pub disk: DiskProfile,
-    /// What clients do.
+    /// The workload.
     pub load: Load,
-    /// How many faults of each class: what the plan was drawn from.
+    /// The number of faults of each class, from which the plan was drawn.
     pub rates: Rates,
     /// The faults.
     pub plan: Plan,
@@ -88,12 +88,12 @@ impl From<&Swarm> for Swarm {
 }
 
 impl Swarm {
-    /// The run of a seed.
+    /// Draws the parameters from `seed`.
     pub fn draw(seed: Seed) -> Swarm {
         Swarm::draw_in(seed, Tier::is_served(seed))
     }
 
-    /// The run of a seed, with or without gRPC.
+    /// Like `draw`, but `is_served` decides whether members serve gRPC.
     pub(crate) fn draw_in(seed: Seed, is_served: bool) -> Swarm {
         let mut stream = seed.stream("swarm/members");
         let members = stream.pick(&[1, 3, 3, 3, 3, 5]);
@@ -114,11 +114,11 @@ impl Swarm {
             tier = Tier::Server(Served::draw(seed, members, load.clients.len(), plan.ends_ms));
         }
         let mut small_sizes = SizeGroup::draw(seed);
-        // It is a flag, so it also occurs with the shipped constants.
+        // This group corresponds to a flag, so it also occurs with the shipped constants.
         if seed.stream("swarm/catch-up").happens(600_000) {
             small_sizes.push(SizeGroup::CatchUpEntries);
         }
-        // It is rare, because apply would otherwise evaluate few compares.
+        // Keep this group rare, or apply would evaluate few compares.
         if !small_sizes.is_empty() && seed.stream("swarm/compares").happens(150_000) {
             small_sizes.push(SizeGroup::Compares);
         }
@@ -175,7 +175,7 @@ impl Swarm {
         self.small_sizes.contains(&SizeGroup::Memory).then_some(budget_bytes)
     }
 
-    /// Every knob of the run, by its name, as it was turned; the plan is not in it.
+    /// Returns the name and value of every setting, except the seed and the plan.
     pub fn table(&self) -> Vec<(String, String)> {
         let mut whole = serde_json::to_value(self).expect("plain data");
         let fields = whole.as_object_mut().expect("a struct");
@@ -188,7 +188,7 @@ impl Swarm {
     }
 }
 
-/// Values of objects are rows of their own, under their path; lists are one.
+/// Appends a row for each field of nested objects, named by its path. A list is a single row.
 fn flatten(path: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
@@ -201,7 +201,7 @@ fn flatten(path: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     }
 }
 
-/// In a quarter of the runs every member has limits of its own, as with different flags.
+/// In a quarter of the runs, each member has its own limits, as if it had different flags.
 fn uneven(seed: Seed, members: usize, common: &Knobs) -> Vec<Knobs> {
     let mut stream = seed.stream("swarm/uneven");
     if !stream.happens(250_000) {
@@ -227,26 +227,27 @@ fn enlarge(seed: Seed, load: &mut Load) {
     if stream.happens(100_000) {
         (load.keys, load.skew) = (stream.pick(&[40, 400]), 0);
     } else if stream.happens(60_000) && !load.frees_space {
-        // More would overload the slower links.
+        // A higher rate would overload the slower links.
         (load.value_bytes_max, load.think_ms) = (stream.pick(&[10_000, 70_000]), 100);
     }
 }
 
-/// In one run of sixteen the store outgrows its quota, again and again: clients compact and disarm.
+/// In one run of sixteen, the store repeatedly exceeds its quota, and clients compact and disarm the alarm.
 fn scarce_space(seed: Seed) -> Option<u64> {
     let mut stream = seed.stream("swarm/space");
     let is_scarce = stream.happens(60_000);
     is_scarce.then(|| stream.pick(&[4 * 1024, 16 * 1024, 64 * 1024]))
 }
 
-/// In one run of eight a sweep or a long queue takes time.
+/// In one run of eight, busy turns take time, so a sweep or a long queue is slow.
 fn busy_turn_us(seed: Seed) -> u64 {
     let mut stream = seed.stream("swarm/busy turns");
     let are_slow = stream.happens(125_000);
     if are_slow { stream.pick(&[300, 2000]) } else { 0 }
 }
 
-/// In a quarter of the runs no clock is true, by up to 2 %, as with a bad crystal. Faults change the rate by more.
+/// In a quarter of the runs, every clock drifts by up to 2 %, as with a bad crystal. Faults change the rate
+/// by more.
 fn clocks(seed: Seed, members: usize) -> Vec<u32> {
     let mut stream = seed.stream("swarm/clocks");
     if !stream.happens(250_000) {
@@ -262,11 +263,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     #[test]
-    fn at_least_forty_knobs_are_turned() {
+    fn at_least_fifty_knobs_vary() {
         let mut seen: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for seed in 0..300 {
             for (name, value) in Swarm::draw(Seed(seed)).table() {
-                // What a kind of frames or a class of faults has of its own counts once.
+                // Count the settings per frame kind, and the rates per fault class, as one knob each.
                 let name = name.split('.').take_while(|part| *part != "kinds" && *part != "rates");
                 seen.entry(name.collect::<Vec<_>>().join(".")).or_default().insert(value);
             }
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn members_with_limits_of_their_own_agree_on_elections() {
+    fn uneven_members_share_election_timeout() {
         let differ = (0..100).map(|seed| Swarm::draw(Seed(seed))).find(|swarm| !swarm.uneven.is_empty());
         let swarm = differ.expect("one in four");
         for place in 0..swarm.members {

@@ -1,7 +1,7 @@
-//! A run as a picture: one HTML file that needs nothing but a browser. Clients and members are lanes; what clients
-//! asked are bars, messages lines between lanes, what is down or cut is shaded, and the end is where it broke.
+//! Renders a run as a self-contained HTML timeline. Clients and members are lanes, requests are bars, and
+//! messages are lines between lanes. Outages and cuts are shaded, and the timeline ends at the failure.
 //!
-//! This half makes the data from a trace that was kept; `page.html` draws it.
+//! This module builds the data from a trace's events, and `page.html` draws it.
 
 pub mod words;
 
@@ -10,27 +10,27 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Events in one file at most, the last ones: a browser still draws them at once.
+/// A file has at most this many of the last events, so that a browser still draws it quickly.
 const EVENTS_MAX: usize = 40_000;
-/// The first view shows about so many events before the end.
+/// The approximate number of events in the initial view.
 const IN_VIEW: usize = 600;
 
 const PAGE: &str = include_str!("timeline/page.html");
-/// Where in the page the data goes.
+/// The placeholder for the data in the page.
 const SLOT: &str = "/*RUN*/";
 
 /// The heading of the page.
 #[derive(Clone, Debug, Default)]
 pub struct Heading {
-    /// Which run it is.
+    /// Identifies the run.
     pub title: String,
-    /// What was broken; empty where nothing was.
+    /// The violated invariant; empty if the run passed.
     pub promise: String,
-    /// The command that runs it again.
+    /// The command that replays the run.
     pub replay: String,
 }
 
-/// Times are microseconds since the run began; lanes are places in `lanes`.
+/// The page's data. Times are microseconds since the start of the run, and lanes are indexes into `lanes`.
 #[derive(Serialize)]
 struct Run<'a> {
     title: &'a str,
@@ -46,19 +46,19 @@ struct Run<'a> {
     messages: Vec<Message<'a>>,
 }
 
-/// When, lane, kind, words.
+/// Time, lane, kind and description.
 type Point<'a> = (u64, usize, &'static str, &'a str);
-/// From, until (where it ended), lane, kind, words.
+/// Start, end (if any), lane, kind and description.
 type Span<'a> = (u64, Option<u64>, usize, &'static str, String);
-/// Sent, from, taken (where it was), to, kind, words, what became of it.
+/// Send time, sender's lane, arrival time (if any), receiver's lane, kind, description and outcome.
 type Message<'a> = (u64, usize, Option<u64>, usize, &'static str, &'a str, &'static str);
 
-/// The page of a run whose events were kept.
+/// Renders the HTML page for a run's events.
 pub fn page(heading: &Heading, events: &[Event]) -> String {
     page_from(heading, events, None)
 }
 
-/// As [`page`], but the first view begins at `start` instead of ending with the run.
+/// Like [`page`], but the initial view begins at `start` instead of ending with the run.
 #[doc(hidden)]
 pub fn page_from(heading: &Heading, events: &[Event], start: Option<Duration>) -> String {
     let first_in_view = start.map(|start| events.partition_point(|event| event.at < start));
@@ -95,7 +95,7 @@ fn micros(event: &Event) -> u64 {
     u64::try_from(event.at.as_micros()).expect("a run is short")
 }
 
-/// Faults on top, then clients, then members.
+/// Returns the lanes in display order: faults, clients, members.
 fn lanes(events: &[Event]) -> Vec<&str> {
     let rank = |name: &str| match name {
         "nemesis" => 0,
@@ -131,7 +131,8 @@ fn points<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Point<'a>> {
     points
 }
 
-/// One of a kind at a time on a lane. What ends without having begun began before the picture does.
+/// Pairs begin and end events. A lane has at most one open span of each kind. An end without a begin starts
+/// at the first event shown.
 fn spans<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Span<'a>> {
     let first = events.first().map_or(0, micros);
     let mut open: BTreeMap<(usize, &str), (u64, &str)> = BTreeMap::new();
@@ -171,14 +172,15 @@ fn spans<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Span<'a>> {
     spans
 }
 
-/// What a span that never ended may be.
+/// The possible kinds of a span that never ended.
 const KINDS: [&str; 6] = ["call", "down", "paused", "cut", "slow", "leads"];
 
 fn known(kind: &str) -> &'static str {
     KINDS.iter().find(|known| **known == kind).copied().unwrap_or("other")
 }
 
-/// A call ends as what became of it; everything else as what it began as.
+/// Maps an end event's kind to that of its begin event. They differ only for calls, which end with their
+/// outcome.
 fn family(kind: &str) -> &str {
     match kind {
         "done" | "unknown" | "refused" => "call",
@@ -186,8 +188,8 @@ fn family(kind: &str) -> &str {
     }
 }
 
-/// A frame is known again by its bytes. One that was sent twice arrives first come, first served; one that arrives
-/// more often than it was sent was duplicated by the network.
+/// Matches sent and received frames by their bytes. All arrivals of identical frames are attributed to the
+/// first send, and several arrivals are drawn as duplicates.
 fn messages<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Message<'a>> {
     let mut taken: BTreeMap<(usize, usize, u128), Vec<u64>> = BTreeMap::new();
     for event in events {
@@ -213,7 +215,7 @@ fn messages<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Message<'a>> {
     messages
 }
 
-/// By the first word that says one.
+/// Classifies a message by the keywords in its description.
 fn message_kind(what: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| what.contains(word));
     match () {
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn every_event_finds_its_place() {
+    fn events_map_to_lanes_spans_and_messages() {
         let events = example();
         let lanes = lanes(&events);
         assert_eq!(lanes, ["nemesis", "client 0", "m0", "m1"]);
@@ -259,15 +261,15 @@ mod tests {
         assert_eq!(spans[1], (7, None, 3, "down", "loses power".to_owned()));
         let messages = messages(&events, &lanes);
         let kinds: Vec<_> = messages.iter().map(|message| (message.4, message.2.is_some())).collect();
-        assert_eq!(kinds, [("append", true), ("append", true), ("beat", false)], "a double and a loss");
+        assert_eq!(kinds, [("append", true), ("append", true), ("beat", false)], "one duplicate and one loss");
         assert_eq!(points(&events, &lanes), [(0, 0, "fault", "cut")]);
     }
 
     #[test]
-    fn nothing_that_happened_ends_the_script() {
+    fn event_text_cannot_close_script_element() {
         let text = page(&Heading { title: "a run".to_owned(), ..Heading::default() }, &example());
         assert_eq!(text.matches("</script>").count(), 2, "the page has two scripts");
         assert!(!text.contains(SLOT) && text.contains("a run"));
-        assert!(!text.contains("http://") && !text.contains("https://"), "a page from disk loads nothing");
+        assert!(!text.contains("http://") && !text.contains("https://"), "the page must be self-contained");
     }
 }

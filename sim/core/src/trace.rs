@@ -1,8 +1,8 @@
-//! The events of a run, and one hash over all of them: two runs of a seed are the same run if their hashes are equal.
+//! The events of a run, and a hash over all of them. Two runs are identical if their hashes are equal.
 //!
-//! It is a hash chain: each event is hashed with its simulated time, its place and its bytes, and with the hash of all
-//! events before. So the last link stands for the whole run, and where two chains differ first, the runs did. What is
-//! kept besides is chosen when the trace is created, and costs nothing otherwise: a run that fails is run again, with
+//! The hash is a chain: each event is hashed with its simulated time, its place, its bytes and the previous
+//! hash. The last link therefore covers the whole run, and the first differing link shows where two runs
+//! diverged. Keeping the events or links is optional and chosen at creation. A failed run is repeated with
 //! its events kept.
 
 use std::fmt;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use twox_hash::XxHash3_128;
 
-/// A run's trace. Cheap to clone; all clones are the same trace.
+/// A run's trace. Clones share state.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
@@ -38,34 +38,34 @@ enum Memory {
 /// One event of a run whose events are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Its place in the order of all, from 0.
+    /// The event's sequence number, from 0.
     pub number: u64,
-    /// When, since the run began.
+    /// The time since the start of the run.
     pub at: Duration,
-    /// Where: a member, a client, the nemesis.
+    /// Where it happened: a member, a client or the nemesis.
     pub place: String,
     /// How the timeline draws it.
     pub shape: Shape,
-    /// What happened, in words.
+    /// A description of the event.
     pub what: String,
-    /// The hash of its bytes. It identifies a frame where it arrives.
+    /// The hash of the event's bytes, which matches a received frame to its send.
     pub bytes: u128,
-    /// The chain up to here.
+    /// The hash chain up to and including this event.
     pub link: u128,
 }
 
 /// How the timeline draws an event. Not part of the hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// Something happened at one moment.
+    /// An instantaneous event.
     Point,
     /// Bytes are sent to this place.
     Sent(String),
-    /// They come from this place.
+    /// Bytes are received from this place.
     Received(String),
-    /// Something begins that lasts, of this kind.
+    /// A span of this kind begins.
     Begins(&'static str),
-    /// It ends.
+    /// A span of this kind ends.
     Ends(&'static str),
 }
 
@@ -88,22 +88,22 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// One that prints every event as it happens, and keeps it.
+    /// Creates a trace that prints and keeps every event.
     pub fn printing() -> Trace {
         Trace::with(Memory::Prints(Vec::new()))
     }
 
-    /// One that keeps every event.
+    /// Creates a trace that keeps every event.
     pub fn keeping() -> Trace {
         Trace::with(Memory::Events(Vec::new()))
     }
 
-    /// One that keeps its links, so that another run can be compared with it.
+    /// Creates a trace that keeps its links, so that another run can be compared with it.
     pub fn linking() -> Trace {
         Trace::with(Memory::Links(Vec::new()))
     }
 
-    /// One that is compared, as it goes, with the links of another run.
+    /// Creates a trace that compares each event with the `links` of another run.
     pub fn comparing(links: Vec<u128>) -> Trace {
         Trace::with(Memory::Compares(links, None))
     }
@@ -112,18 +112,18 @@ impl Trace {
         Trace(Arc::new(Mutex::new(Inner { link: 0, events: 0, memory, room: Vec::new() })))
     }
 
-    /// Something happened, now. `bytes` are hashed and not kept.
+    /// Records an event at the current time. `bytes` are hashed but not kept.
     pub fn event(&self, place: &str, what: fmt::Arguments<'_>, bytes: &[u8]) {
         self.lock().add(place, || Shape::Point, what, bytes);
     }
 
-    /// Bytes leave one place for another. `words` describe the bytes, and are formatted only where they are kept or
+    /// Records that bytes were sent. `words` describes them, and is formatted only if events are kept or
     /// printed.
     pub fn sent(&self, place: &str, to: &str, words: &dyn fmt::Display, bytes: &[u8]) {
         self.lock().pass(place, format_args!("to {to}"), || Shape::Sent(to.to_owned()), words, bytes);
     }
 
-    /// Bytes that left another place arrive.
+    /// Records that bytes were received.
     pub fn received(&self, place: &str, from: &str, words: &dyn fmt::Display, bytes: &[u8]) {
         self.lock().pass(
             place,
@@ -134,27 +134,27 @@ impl Trace {
         );
     }
 
-    /// Something of this kind begins, which lasts until `ends`.
+    /// Begins a span of this kind, which lasts until `ends` is called.
     pub fn begins(&self, place: &str, kind: &'static str, what: fmt::Arguments<'_>) {
         self.lock().add(place, || Shape::Begins(kind), what, &[]);
     }
 
-    /// What began ends.
+    /// Ends a span.
     pub fn ends(&self, place: &str, kind: &'static str, what: fmt::Arguments<'_>) {
         self.lock().add(place, || Shape::Ends(kind), what, &[]);
     }
 
-    /// The hash.
+    /// Returns the hash of all events so far.
     pub fn hash(&self) -> u128 {
         self.lock().link
     }
 
-    /// How many events there were.
+    /// Returns the number of events so far.
     pub fn events(&self) -> u64 {
         self.lock().events
     }
 
-    /// The links of a trace that keeps them; none of any other.
+    /// Returns the links, or an empty list if the trace does not keep them.
     pub fn links(&self) -> Vec<u128> {
         match &self.lock().memory {
             Memory::Links(links) => links.clone(),
@@ -162,7 +162,7 @@ impl Trace {
         }
     }
 
-    /// The events of a trace that keeps them, in order; none of any other.
+    /// Returns the events in order, or an empty list if the trace does not keep them.
     pub fn kept(&self) -> Vec<Event> {
         match &self.lock().memory {
             Memory::Events(events) | Memory::Prints(events) => events.clone(),
@@ -170,7 +170,7 @@ impl Trace {
         }
     }
 
-    /// The first event that was not in the run that this one is compared with.
+    /// Returns the first event that differed from the run that this one is compared with.
     pub fn parted(&self) -> Option<Event> {
         match &self.lock().memory {
             Memory::Compares(_, parted) => parted.clone(),
@@ -201,7 +201,7 @@ impl Inner {
         });
     }
 
-    /// The next link; `describe` fills in what only a reader wants.
+    /// Extends the hash chain. `describe` fills in the fields that are needed only for display.
     fn link(
         &mut self,
         place: &str,
@@ -215,7 +215,7 @@ impl Inner {
         self.room.clear();
         self.room.extend_from_slice(&self.link.to_le_bytes());
         self.room.extend_from_slice(&at.as_nanos().to_le_bytes());
-        // A place contains no zero, so its end is unambiguous.
+        // A place contains no zero byte, so the terminator is unambiguous.
         self.room.extend_from_slice(place.as_bytes());
         self.room.push(0);
         self.room.write_fmt(what).expect("a vector takes all that is written");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_does_not_change_the_hash() {
+    fn hash_is_independent_of_trace_mode() {
         let plain = traced(Trace::default(), &["a", "b"]);
         for other in [Trace::keeping(), Trace::linking(), Trace::comparing(Vec::new())] {
             assert_eq!(traced(other, &["a", "b"]).hash(), plain.hash());
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_event_that_differs_is_named() {
+    fn reports_first_differing_event() {
         let links = traced(Trace::linking(), &["a", "b", "c", "d"]).links();
         for (events, parted) in [
             (&["a", "b", "c", "d"][..], None),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_known_again_where_it_arrives() {
+    fn sent_and_received_frame_have_same_hash() {
         let trace = Trace::keeping();
         trace.sent("m0", "m1", &"a frame", b"frame");
         trace.received("m1", "m0", &"a frame", b"frame");

@@ -1,5 +1,5 @@
-//! What a client receives on a watch stream: the engine's responses with their events decoded, which client transports
-//! produce, the history keeps and checkers read.
+//! Watch responses with decoded events. Client transports produce them, the history stores them, and the
+//! checkers read them.
 
 use detcd_proptests::reference::KeyValue;
 use server_sim::wire;
@@ -10,19 +10,19 @@ pub type WatchResponse = detcd_engine::watch::WatchResponse<Vec<WatchEvent>>;
 /// One change of one key, as a watcher receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
-    /// A delete: of `kv` the key and the mod revision are given.
+    /// Whether the key was deleted. If so, only the key and the mod revision of `kv` are set.
     pub is_delete: bool,
-    /// The key as the change left it.
+    /// The key-value pair after the change.
     pub kv: KeyValue,
-    /// The key before.
+    /// The key-value pair before the change.
     pub prev: Option<KeyValue>,
 }
 
 impl WatchEvent {
-    /// As a client reads it from its message.
+    /// Decodes a wire event.
     ///
     /// # Panics
-    /// It is of no key.
+    /// Panics if the event has no key.
     pub fn of(event: &wire::Event) -> WatchEvent {
         let fields = event.decoded();
         let kv = fields.kv.as_ref().expect("invariant violated: an event has a key");

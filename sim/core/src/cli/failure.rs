@@ -1,4 +1,4 @@
-//! Reports a failure: prints it, keeps its case as a file, shrinks it, writes its timeline.
+//! Reports a failure: prints it, saves and shrinks its case, and writes its timeline.
 
 use crate::case::{Case, save_new};
 use crate::corpus;
@@ -10,12 +10,12 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A failure is made small at once within so many runs; `shrink` takes longer.
+/// The run budget for shrinking right after a failure. The `shrink` command allows more.
 const RUNS_AT_ONCE: u64 = 300;
-/// Of a promise, so many words name a file.
+/// How many words of the invariant's name are used in a file name.
 const WORDS: usize = 7;
 
-/// Whether a failing case is made small before it is kept.
+/// Whether a failing case is shrunk before it is saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shrinks {
     Yes,
@@ -25,13 +25,13 @@ pub(super) enum Shrinks {
 /// Where a case comes from.
 #[derive(Clone, Debug)]
 pub(super) struct Source<'a> {
-    /// What runs it again.
+    /// The command that reruns the case.
     pub(super) command: String,
-    /// Its file; `None` where it was drawn from a seed.
+    /// The case file; `None` if the case was drawn from a seed.
     pub(super) file: Option<&'a Path>,
 }
 
-/// The report of a failure, with the files that were written.
+/// Writes the files for a failure and returns a report that lists them.
 pub(super) fn report(failure: &Failure, shrinks: Shrinks, source: &Source<'_>) -> String {
     let replayed = source.command.as_str();
     let mut text = format!("{failure}\ncommit: {}\n", commit());
@@ -65,7 +65,7 @@ fn add(text: &mut String, what: &str, outcome: Result<PathBuf, String>) {
     writeln!(text, "{what}: {outcome}").expect("a string takes all");
 }
 
-/// The least of a failing case, in a new file beside it.
+/// Shrinks the failing case in `path`, and saves the result in the same directory.
 pub(super) fn shrink_file(path: &Path, runs_max: u64) -> Result<(), String> {
     let case = Case::load(path)?;
     let Err(broken) = run_case(&case, &Trace::default()) else {
@@ -101,7 +101,7 @@ fn keep(case: &Case, broken: &Broken, directory: &Path) -> Result<PathBuf, Strin
     case.save(directory, &format!("{}-{}", words.join("-"), case.swarm.seed.0))
 }
 
-/// The timeline of a case that broke nothing.
+/// Writes the timeline of a run that passed.
 pub(super) fn timeline_of(case: &Case, replayed: &str, events: &[Event]) -> Result<PathBuf, String> {
     draw(case, String::new(), replayed, events)
 }
@@ -123,12 +123,12 @@ pub(super) fn replay(path: &Path) -> String {
     format!("cargo run --release -p detcd-sim -- replay {}", path.display())
 }
 
-/// The directory for files that do not belong to the sources: beside the build.
+/// Returns the directory for generated files, under the target directory.
 fn scratch() -> PathBuf {
     super::target_directory().join("simulation")
 }
 
-/// Of the sources, where git knows it.
+/// Returns the output of `git describe` for the sources, or "unknown".
 fn commit() -> String {
     let described = Command::new("git")
         .args(["-C", env!("SIM_DIR"), "describe", "--always", "--dirty", "--tags"])

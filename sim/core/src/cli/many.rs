@@ -1,4 +1,4 @@
-//! Many seeds, on all cores: one run a thread. Ends at the first that breaks a promise.
+//! The `many` command. Runs seeds on all cores, one run per thread, and stops at the first violation.
 
 use super::failure::{self, Shrinks, Source};
 use super::pairs::Pairs;
@@ -13,19 +13,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// A seed that takes so long is named: it may never end.
+/// A seed that runs longer than this is named in the progress output, because it may be hanging.
 const LONG: Duration = Duration::from_secs(60);
 const LOOKS_EVERY: Duration = Duration::from_millis(200);
 
-/// What is asked.
+/// The options of `many`.
 #[derive(Debug)]
 pub(super) struct Many {
     pub(super) count: u64,
     pub(super) first: u64,
-    /// No new seed after so long.
+    /// No new seed starts after this time.
     pub(super) time: Option<Duration>,
     pub(super) jobs: usize,
-    /// Multiples of this run twice; 0 for none.
+    /// Seeds that are multiples of this run twice; 0 for none.
     pub(super) twice_every: u64,
     pub(super) hashes: bool,
     pub(super) needs_all_probes: bool,
@@ -33,9 +33,9 @@ pub(super) struct Many {
     pub(super) needs_all_pairs: bool,
     pub(super) keeps_going: bool,
     pub(super) saves_rare: bool,
-    /// Whether a failing case is made small.
+    /// Whether to shrink a failing case.
     pub(super) shrinks: bool,
-    /// Only in this tier.
+    /// Overrides the tier that each seed draws.
     pub(super) tier: Option<String>,
 }
 
@@ -45,12 +45,12 @@ impl Many {
     }
 }
 
-/// What the workers share.
+/// State shared by the worker threads.
 struct Work<'a> {
     asked: &'a Many,
     started: Instant,
     next: AtomicU64,
-    /// What runs, since when.
+    /// The running seeds and their start times.
     running: Mutex<BTreeMap<u64, Instant>>,
 }
 
@@ -148,7 +148,7 @@ impl Work<'_> {
         }
     }
 
-    /// No new seeds.
+    /// Stops the workers from starting new seeds.
     fn stop(&self) {
         self.next.store(u64::MAX / 2, Ordering::Relaxed);
     }

@@ -10,23 +10,23 @@ use crate::trace::Trace;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A directed plan is made small within so many runs.
+/// The run budget for shrinking a bug's saved case.
 const SHRINK_RUNS: u64 = 120;
 const TABLE_IN: &str = concat!(env!("SIM_DIR"), "/../docs/simulation-bugs.md");
 
-/// What is asked.
+/// The options of `mutants`.
 #[derive(Debug)]
 pub(super) struct Mutants {
-    /// None for all.
+    /// The bugs to search for; empty for all.
     pub(super) names: Vec<String>,
-    /// Seeds for each at most, where that is less than its budget.
+    /// The maximum number of seeds per bug, if below the bug's budget.
     pub(super) seeds_max: u64,
     pub(super) jobs: usize,
-    /// Whether what is found is kept, and the table in the documentation written.
+    /// Whether to save the found cases and update the table in the documentation.
     pub(super) writes: bool,
 }
 
-/// Hunts.
+/// Searches for each selected bug with random seeds.
 pub(super) fn hunt(asked: &Mutants) -> Result<(), String> {
     let all = chosen(&asked.names)?;
     let hunts = Mutex::new(Hunts::load()?);
@@ -54,7 +54,7 @@ pub(super) fn hunt(asked: &Mutants) -> Result<(), String> {
     joined(missed)
 }
 
-/// Keeps a hunt's result at once: a long hunt may be interrupted.
+/// Saves a search's result immediately, because a long search may be interrupted.
 fn keep(hunt: &Hunt, hunts: &Mutex<Hunts>) -> Result<(), String> {
     if let Some((case, broken)) = &hunt.found {
         save_case(hunt.bug, &directed(hunt.bug, case, broken)?)?;
@@ -81,7 +81,7 @@ fn refresh(bug: &'static Bug, found_by: FoundBy) -> Result<(), String> {
     }
 }
 
-/// The least of a case that finds a bug, and that passes without the bug.
+/// Shrinks a case that fails with the bug and passes without it.
 fn directed(bug: &Bug, case: &Case, broken: &Broken) -> Result<Case, String> {
     let name = broken.name();
     let passes = |case: &Case| run_case(&Case { bug: None, ..case.clone() }, &Trace::default()).is_ok();
@@ -93,7 +93,7 @@ fn directed(bug: &Bug, case: &Case, broken: &Broken) -> Result<Case, String> {
     Ok(Case { story: format!("{} {}", bug.origin, bug.story), broke: Some(name), ..small })
 }
 
-/// Checks that every bug is found, with the help of the cache.
+/// Checks that every bug is found, trying its cached case first.
 pub(super) fn check(names: &[String], jobs: usize, writes: bool) -> Result<(), String> {
     let (all, hunts) = (chosen(names)?, Hunts::load()?);
     let misses = AtomicUsize::new(0);
@@ -124,7 +124,7 @@ fn joined(wrong: Vec<String>) -> Result<(), String> {
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }
 
-/// What is wrong with some of them, in any order.
+/// Runs `does` for each bug on `jobs` threads, and returns the errors in any order.
 fn each(
     bugs: &[&'static Bug],
     jobs: usize,

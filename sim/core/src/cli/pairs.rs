@@ -35,7 +35,7 @@ const LASTING_MINORITY: &str = "failed_minority";
 const IMPOSSIBLE: [(&str, &str, &str); 1] =
     [("damaged_memory", "quota", "clients that free space compact, which would find the damage in passing")];
 
-/// By fault and feature.
+/// Run counts by fault class and feature.
 #[derive(Debug, Default)]
 pub(super) struct Pairs(BTreeMap<(&'static str, &'static str), u64>);
 
@@ -58,7 +58,7 @@ impl Pairs {
         }
     }
 
-    /// Fails if a pair has neither run nor a reason.
+    /// Fails if a pair never ran and is not listed in `IMPOSSIBLE`.
     pub(super) fn require_all(&self) -> Result<(), String> {
         let all = faults().flat_map(|fault| FEATURES.map(|(feature, _)| (fault, feature)));
         let has_reason = |pair| IMPOSSIBLE.iter().any(|(fault, feature, _)| (*fault, *feature) == pair);
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seeds_of_a_nightly_run_draw_every_pair_that_has_no_reason() {
+    fn nightly_seeds_draw_every_possible_pair() {
         let mut pairs = Pairs::default();
         assert!(pairs.require_all().unwrap_err().contains("old_images with witness"));
         for case in (0..5000).map(Case::draw) {

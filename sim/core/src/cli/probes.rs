@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-/// A probe that no more seeds reach may be missed after any change to the code.
+/// A probe that at most this many seeds reach is rare: any code change may cause it to be missed.
 const RARE_SEEDS_MAX: usize = 3;
 
 /// The first seeds that reached each probe.
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_without_a_seed_or_a_saved_case_is_an_error() {
+    fn probe_without_seed_or_saved_case_is_an_error() {
         let unsaved = *PROBES.iter().find(|probe| saved_case(probe).unwrap().is_none()).unwrap();
         let mut reached = Reached::default();
         reached.add(0, PROBES.iter().copied().filter(|probe| *probe != unsaved));

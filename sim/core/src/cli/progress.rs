@@ -1,20 +1,20 @@
-//! Progress of many runs: a bar on a terminal, elsewhere a line now and then.
+//! Reports the progress of many runs, as a bar on a terminal and as periodic lines otherwise.
 
 use super::probes::Reached;
 use crate::run::Report;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::{Duration, Instant};
 
-/// Between two lines where the output is not a terminal.
+/// The interval between progress lines if the output is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(20);
 const BAR_REFRESH_HZ: u8 = 5;
-/// What is waived, the probe that shows it, and its largest share of the seeds in percent.
+/// Each waiver's name, its probe, and the maximum percentage of seeds that may need it.
 const WAIVERS: [(&str, &str, u64); 2] =
     [("progress", "progress_waived", 20), ("safety", "undetectable_loss", 4)];
 /// Fewer seeds could exceed those shares by chance.
 const BOUNDED_SEEDS_MIN: u64 = 500;
 
-/// The sums of many runs.
+/// Totals over many runs.
 #[derive(Debug, Default)]
 pub(super) struct Sum {
     pub(super) seeds: u64,
@@ -47,7 +47,7 @@ impl Sum {
         self.reached.add(seed, report.probes.keys().copied());
     }
 
-    /// Runs a second, and simulated to wall time.
+    /// Formats the runs per second and the ratio of simulated to wall time.
     pub(super) fn pace(&self, wall: Duration) -> String {
         let wall = wall.as_secs_f64();
         let per_second = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX)) / wall;
@@ -71,7 +71,7 @@ impl Sum {
         Ok(())
     }
 
-    /// What was done.
+    /// Formats the totals.
     pub(super) fn work(&self) -> String {
         let Sum { calls, answered, faults, compared, events, waived: [progress, safety], .. } = self;
         format!(

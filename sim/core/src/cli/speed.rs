@@ -1,5 +1,5 @@
-//! How much time one core simulates: three members without faults, about ten operations a second, every
-//! checker on.
+//! Measures simulation speed on one core, with three members, no faults, about ten operations per second and
+//! all checkers.
 
 use crate::case::Case;
 use crate::runner::run_case;
@@ -7,7 +7,8 @@ use crate::served::{Served, Tier};
 use crate::trace::Trace;
 use std::time::Instant;
 
-/// So long a run, so many times: the fastest counts, as what disturbs a machine only ever makes it slower.
+/// The simulated duration of each of `RUNS` runs. The fastest run is reported, because noise only slows a run
+/// down.
 const RUN_MS: u64 = 300_000;
 const RUNS: u64 = 5;
 

@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// How often a call is sent again, while users change all the time.
+/// The maximum number of attempts per call, since auth changes can keep invalidating the token.
 const TRIES_MAX: usize = 5;
 
-/// The calls of one user. Its password is its name.
+/// A transport that makes its calls as one user, whose initial password is its name.
 #[derive(Clone)]
 pub struct AsUser {
     inner: Arc<dyn ClientTransport>,
@@ -28,7 +28,7 @@ pub struct AsUser {
 }
 
 impl AsUser {
-    /// That user, over this transport.
+    /// Wraps `inner` to make calls as `user`.
     pub fn new(inner: Arc<dyn ClientTransport>, user: &'static str) -> AsUser {
         AsUser { inner, user, token: Arc::default(), logins: Arc::default(), agreement: None }
     }
@@ -61,7 +61,7 @@ impl AsUser {
                 Ok(token) => break Some(token),
                 Err(Loss::Refused(RequestError::AuthNotEnabled)) => break None,
                 Err(Loss::Refused(RequestError::AuthFailed)) if password(0) != tried => tried = password(0),
-                // The request that needs the login was not sent, whatever has become of the login.
+                // The request that needs the login was not sent, whatever the login's outcome.
                 Err(Loss::Unknown) => return Err(Loss::NotDone),
                 Err(loss) => return Err(loss),
             }
@@ -70,7 +70,7 @@ impl AsUser {
         Ok(())
     }
 
-    /// Newest first.
+    /// Returns the user's passwords, newest first.
     fn passwords(&self) -> Vec<String> {
         let passwords = |states: &AuthStates| states.passwords_of(self.user);
         self.agreement.as_ref().map(|agreement| agreement.auth().with_states(passwords)).unwrap_or_default()
@@ -143,7 +143,7 @@ impl ClientTransport for AsUser {
         })
     }
 
-    /// A stream keeps the token that it is opened with: it gets a new one.
+    /// Logs in first, because a stream keeps the token that it was opened with.
     fn watch(&self, member: usize, metadata: CallMetadata) -> BoxFuture<'static, Option<Box<dyn WatchFeed>>> {
         let me = self.clone();
         Box::pin(async move {

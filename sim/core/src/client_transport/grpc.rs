@@ -1,8 +1,7 @@
-//! gRPC, over madsim's network, from the machine that a client runs on. Each client has its own
-//! transport, with its own open streams.
+//! The gRPC client transport, over madsim's network. Each client has its own transport and open streams.
 //!
-//! madsim-tonic passes messages without encoding them. Here they are encoded and decoded all the same, in both
-//! directions: the encoding of the server's hand-written messages is part of what is tested.
+//! madsim-tonic passes messages without encoding them. This module encodes and decodes them in both
+//! directions anyway, to test the server's hand-written codecs.
 
 mod errors;
 mod messages;
@@ -43,15 +42,15 @@ struct Inner {
     cluster: Cluster,
     served: Served,
     stream: Mutex<Stream>,
-    /// Open, unused streams of keepalives.
+    /// Idle keepalive streams.
     keep_alives: Mutex<IdleKeepAlives>,
 }
 
-/// By address and what their client said of itself as it opened them.
+/// Keyed by the member's address and the metadata that the stream was opened with.
 type IdleKeepAlives = BTreeMap<(SocketAddr, CallMetadata), Vec<KeepAlives>>;
 
 impl Grpc {
-    /// To these members. `stream` draws which keepalives share a stream.
+    /// Creates a transport to `cluster`. `stream` draws which keepalives share a gRPC stream.
     pub fn new(cluster: Cluster, served: Served, stream: Stream) -> Grpc {
         let (stream, keep_alives) = (Mutex::new(stream), Mutex::default());
         Grpc(Arc::new(Inner { cluster, served, stream, keep_alives }))
@@ -169,7 +168,7 @@ impl ClientTransport for Grpc {
     }
 }
 
-/// Every call connects anew: madsim-tonic keeps no connections.
+/// Creates a channel. Every call reconnects, because madsim-tonic keeps no connections.
 fn channel(address: SocketAddr) -> Channel {
     Endpoint::from_shared(format!("http://{address}")).expect("an address is a URL").connect_lazy()
 }
@@ -180,7 +179,7 @@ async fn unary(
     request: Request,
     metadata: &CallMetadata,
 ) -> Result<Reply, Status> {
-    // Each the same: encode, call, decode.
+    // Encodes the request, makes the call and decodes the response.
     macro_rules! call {
         ($client:ident :: $Client:ident . $method:ident, $message:expr) => {{
             let request = with_metadata(encoded_and_decoded($message), metadata);

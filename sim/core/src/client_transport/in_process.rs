@@ -26,12 +26,12 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// To these members. `stream` draws how long a message takes.
+    /// Creates a transport to `cluster`. `stream` draws the message delays.
     pub fn new(cluster: Cluster, stream: Stream) -> InProcess {
         InProcess { cluster, stream: Arc::new(Mutex::new(stream)) }
     }
 
-    /// A member, as this client calls it.
+    /// Returns a handle to a member that authenticates with `token`.
     fn member(&self, place: usize, token: Option<String>) -> Option<MemberHandle> {
         let proof = token.map_or(Proof::None, |token| Proof::Token(Secret::new(token)));
         Some(self.cluster.handle_for_clients(place)?.on_behalf_of(proof))

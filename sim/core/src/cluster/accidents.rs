@@ -13,21 +13,21 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A member that does not stop within this is paused, or its disk is slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than a start waits for a peer's member list.
+/// Longer than a starting member waits for a peer's member list.
 const UNASKED: Duration = Duration::from_millis(2500);
 
-/// What has to be undone on a machine.
+/// An accident in progress on a machine, with the data needed to undo it.
 #[derive(Debug)]
 pub(super) enum Accident {
     Unmounted {
         returns_live: bool,
     },
-    /// It has a copy of another machine's volume, and this is its own.
+    /// The machine runs on a copy of another machine's volume. Holds its own volume.
     Copied(Box<Volume>),
     Swapped {
         with: usize,
     },
-    /// Nothing: an image or the other half of a swap is in use.
+    /// Nothing to undo. The machine is reserved for an old image, or is the other half of a swap.
     Busy,
 }
 
@@ -38,7 +38,7 @@ impl Cluster {
         let Some(delay) = delay else { return };
         sleep(delay).await;
         if !self.0.rejoins && !self.machine(place).have_faults_ended() {
-            // Peers that do not respond in time let it found the cluster again, under its old ID.
+            // If no peer responds in time, the member founds the cluster again under its old ID.
             for other in (0..self.size()).filter(|other| *other != place) {
                 let (from, to, until) = (self.id(other), self.id(place), simulated_now() + UNASKED);
                 self.network().lose(from, to, FrameKind::Piece, 1_000_000, until);
@@ -47,7 +47,7 @@ impl Cluster {
         self.revive(place);
     }
 
-    /// The data directory's path leads to the root file system for a while.
+    /// Unmounts the data volume for `duration`, so that the data directory is on the root file system.
     pub(crate) async fn unmount(self, place: usize, reboots: bool, returns_live: bool, duration: Duration) {
         if !self.begin_accident(place, Accident::Unmounted { returns_live }) {
             return;
@@ -57,7 +57,7 @@ impl Cluster {
         self.end_accident(place);
     }
 
-    /// A machine reboots with the volume of another, which gets this one's in exchange unless `is_copy`.
+    /// Reboots a machine with the volume of machine `from`. Unless `is_copy`, the two volumes are swapped.
     pub(crate) async fn misplace(self, place: usize, from: usize, is_copy: bool, duration: Duration) {
         if place == from || self.slot(from).accident.is_some() || !self.begin_accident(place, Accident::Busy)
         {
@@ -77,7 +77,8 @@ impl Cluster {
         self.end_accident(place);
     }
 
-    /// A member forgets what it acknowledges during `span`, while the `lagging` ones get no entries.
+    /// Makes a member lose the entries that it acknowledges during `span`, while the `lagging` members get
+    /// none.
     pub(crate) async fn forget(self, place: usize, loss: Loss, span: Duration, outage: Option<Outage>) {
         if !self.begin_accident(place, Accident::Busy) {
             return;
@@ -117,7 +118,7 @@ impl Cluster {
         if machine.have_faults_ended() {
             return;
         }
-        // Those that may remember return last.
+        // Restart the members that may have the lost entries last.
         let stopped = Vec::from_iter((0..self.size()).filter(|place| self.kill(*place)));
         lagging.iter().chain([&place]).for_each(|place| self.start(*place));
         sleep(Duration::from_millis(for_ms)).await;
@@ -172,13 +173,13 @@ impl Cluster {
         self.revive(place);
     }
 
-    /// Starts a machine even if it has refused to.
+    /// Starts a machine even if it is marked as lost.
     pub(crate) fn revive(&self, place: usize) {
         self.slot(place).is_lost = false;
         self.start(place);
     }
 
-    /// Stops a process that can never take part.
+    /// Stops a process that can never join the cluster.
     pub(crate) fn stop_stray(&self, place: usize) {
         if self.member(place).is_some_and(|member| self.is_stray(place) || self.is_forgotten(place, &member))
         {
@@ -187,7 +188,8 @@ impl Cluster {
         }
     }
 
-    /// Whether an old volume has returned whose member was removed, as were all the voters that could tell it so.
+    /// Whether the machine runs an old volume whose member was removed, as were all voters that could notify
+    /// it.
     fn is_forgotten(&self, place: usize, member: &MemberHandle) -> bool {
         self.machine(place).has_changed_volume() && !self.slot(place).is_survivor && {
             let all = self.agreement().membership();
@@ -196,7 +198,8 @@ impl Cluster {
         }
     }
 
-    /// Whether the cluster knows the member of this machine's directory on another machine, or with another directory.
+    /// Whether the cluster has this directory's member registered on another machine or with another
+    /// directory.
     pub(super) fn is_stray(&self, place: usize) -> bool {
         let machine = self.machine(place);
         let is_suspect = machine.has_changed_volume() && !self.slot(place).is_survivor;

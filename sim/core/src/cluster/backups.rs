@@ -1,5 +1,5 @@
-//! An operator saves a member's state as a file while faults go on, as `etcdctl snapshot save` does, and founds a new
-//! cluster from such a file, as `detcd restore` does for each member of it.
+//! Backup and restore. An operator saves a member's state during faults, like `etcdctl snapshot save`, and
+//! restores a new cluster from the file, like `detcd restore` on each member.
 
 use super::Cluster;
 use crate::check::Promise;
@@ -13,15 +13,15 @@ use server_sim::member::{self, MemberConfig, StartError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A message of a backup takes so long to the client.
+/// The time to transfer one backup message to the client.
 const A_MESSAGE: Duration = Duration::from_millis(1);
 
-/// The file that a new cluster is founded from.
+/// Describes how a new cluster is restored from a backup.
 #[derive(Clone, Debug)]
 pub struct Restoration {
-    /// The file.
+    /// The backup file.
     pub file: SavedFile,
-    /// `--bump-revision`; 0 where it is not given.
+    /// `--bump-revision`, or 0 for none.
     pub bump: u64,
     /// How many machines it is restored on. The others start empty.
     pub machines: usize,
@@ -30,8 +30,8 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    /// `detcd restore`, of which a power failure may leave anything: then it is done again. A member that has its directory
-    /// keeps it.
+    /// Runs `detcd restore`, unless the member already has a directory. A power failure can interrupt it at
+    /// any point, and the next start then runs it again.
     pub(super) async fn found(
         &self,
         config: MemberConfig,
@@ -53,14 +53,14 @@ impl Restoration {
 }
 
 impl Cluster {
-    /// Saves the state of a member. One that fails meanwhile leaves no file.
+    /// Saves a backup of a member. If the member fails meanwhile, no file is saved.
     pub(crate) async fn back_up(self, place: usize) {
         let Some(member) = self.handle_for_clients(place) else { return };
         let revision_before = member.status().revision;
         let boot = self.boots(place);
         let bytes = match save(member).await {
             Ok(bytes) => bytes,
-            // It is no client's while its memory is damaged.
+            // Clients do not call a member whose memory is corrupt, so this error is a bug.
             Err(RequestError::Corrupt) => {
                 panic!("{}", Promise::Backups.broken("a member says that it has none"))
             }

@@ -24,7 +24,7 @@ pub(super) struct Process {
     pub(super) clock: SimClock,
     pub(super) transport: SimTransport,
     pub(super) seed: u64,
-    /// How many frames members had sent before it.
+    /// The number of frames that members had sent before it started.
     pub(super) frames: u64,
 }
 
@@ -36,7 +36,7 @@ impl Cluster {
             return;
         }
         slot.boots += 1;
-        // A process without a directory may wait for long before it has a member.
+        // A process without a directory may wait a long time before it starts a member.
         memory::renew(slot.id.0);
         probe!(
             "first_start_begun_again",
@@ -65,7 +65,7 @@ impl Cluster {
         slot.up = Some(Up::new(node, clock, stop));
     }
 
-    /// `None` after a clean stop.
+    /// Runs the member until it exits. Returns `None` after a clean stop.
     async fn live(
         &self,
         process: &Process,
@@ -79,7 +79,7 @@ impl Cluster {
         if self.0.network.home_of(handle.member_id()) == Some(place) {
             self.meet_clients(place, process.boot, handle.clone());
         }
-        // Only a member without peers depends on it, and its checks would slow down every run.
+        // Only a member without peers needs this check, which would slow down every run.
         let mut missing_files = (self.slot(place).is_salvaged)
             .then(|| scrub::MissingFiles::new(handle.clone(), member.files_at_rest()));
         let failure = tokio::select! {
@@ -113,7 +113,8 @@ impl Cluster {
         None
     }
 
-    /// A repair that needs no peer would otherwise hide a bug in the code that wrote the files.
+    /// Checks that a member repairs only corrupted files. Otherwise a local repair could hide a bug in the
+    /// code that wrote them.
     fn check_repairs(&self, place: usize, member: &MemberHandle) {
         if self.boots(place) == 1 || self.machine(place).is_damaged() {
             return;
@@ -128,10 +129,11 @@ impl Cluster {
         );
     }
 
-    /// Clients find the member once it has a state, and it serves them once it is ready. One task waits for both: two would be
-    /// woken in an order that the seed does not decide.
+    /// Exposes the member to clients once it has a state, and serves gRPC once it is ready. One task waits
+    /// for both, because two would be woken in a nondeterministic order.
     fn meet_clients(&self, place: usize, boot: u32, member: MemberHandle) {
-        // The real server opens its client ports only after a linearizable read, so nobody sees an old image.
+        // The real server opens its client ports only after a linearizable read, so no client sees an old
+        // image.
         let is_suspect = self.machine(place).has_changed_volume();
         let has_state = member.status().applied > 0 && !is_suspect;
         if has_state {
@@ -154,7 +156,7 @@ impl Cluster {
         });
     }
 
-    /// Does nothing if that process has ended.
+    /// Updates the process of `boot`, unless it has exited.
     pub(super) fn update_up(&self, place: usize, boot: u32, update: impl FnOnce(&mut Up)) {
         let mut slot = self.slot(place);
         let is_current = slot.boots == boot;

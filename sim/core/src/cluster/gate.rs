@@ -1,4 +1,4 @@
-//! An operator closes the gate of a cutover for a while, under the whole workload.
+//! Closes the cutover gate for a while, during the full workload.
 
 use super::Cluster;
 use crate::clock::simulated_now;

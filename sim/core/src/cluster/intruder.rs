@@ -1,14 +1,13 @@
-//! An intruder: a process that is no member reaches the peer port and sends a snapshot of a state that no member ever
-//! had; or such a snapshot is in a member's directory when it starts, as releases left it there that stored a snapshot
-//! before they checked its sender.
+//! Injects forged snapshots. Either a non-member sends one to the peer port, or one is in a member's
+//! directory at startup, as left by releases that stored a snapshot before checking its sender.
 //!
-//! Most intruders know what every client receives, the ids of cluster and members, and make up incarnation and term.
-//! Some have overheard the leader: they send with its incarnation and term, and are admitted; what they send is the
-//! snapshot of another cluster. More is not promised: whoever can listen and forge can lead, and only TLS prevents
-//! that.
+//! Most intruders know only the cluster and member IDs, which every client receives, and invent an
+//! incarnation and a term. Some have eavesdropped on the leader and use its incarnation and term, so they are
+//! admitted, but they send another cluster's snapshot. There is no stronger guarantee: an attacker that can
+//! eavesdrop and forge can act as the leader, and only TLS prevents that.
 //!
-//! A member must refuse the snapshot at its last piece at the latest, and leave no file of it under a snapshot's name;
-//! and it must not start from a file that was left. If it does, the hash of its state shows it.
+//! A member must reject the snapshot by its last piece, must not keep it under a snapshot's file name, and
+//! must not start from a planted file. Its state hash reveals a violation.
 
 use super::{Cluster, SNAPSHOTS};
 use crate::check::Promise;
@@ -27,27 +26,27 @@ use server_sim::peer::pb::SnapshotChunk;
 use std::path::Path;
 use std::time::Duration;
 
-/// No entry of a run is so far out.
+/// An index that no run reaches.
 const FAR: u64 = 1 << 40;
-/// Nor in such a term.
+/// A term that no run reaches.
 const MADE_UP_TERM: u64 = 1 << 30;
 const MADE_UP_LIFE: Incarnation = Incarnation(0xbad);
 const NO_MEMBER: MemberId = MemberId(0xbad);
-/// How long a member may take to say who is in the cluster.
+/// The timeout of a member list request.
 const ASKS_FOR: Duration = Duration::from_millis(200);
 
-/// Who sends what to whom; as `Fault::SendSnapshot`.
+/// The parameters of a forged snapshot transfer, as in `Fault::SendSnapshot`.
 #[derive(Clone, Copy, Debug)]
 pub struct Intruder {
-    /// Who gets it, by its place.
+    /// The index of the receiver.
     pub member: usize,
-    /// How many places from there the one is that it says it comes from.
+    /// The offset from the receiver's index to that of the claimed sender.
     pub from: usize,
-    /// Whether it says that it comes from the leader, with its term and incarnation.
+    /// Whether the intruder impersonates the leader, with its term and incarnation.
     pub overhears: bool,
-    /// How many the snapshot is cut into.
+    /// The number of pieces that the snapshot is split into.
     pub pieces: usize,
-    /// So many of them are sent.
+    /// The number of pieces that are sent.
     pub sent: usize,
 }
 
@@ -58,7 +57,7 @@ struct Planted {
 }
 
 impl Planted {
-    /// The first state of a cluster, said to stand here.
+    /// Forges a snapshot of the cluster's initial state at `index` and `term`. Also returns its state hash.
     fn of(cluster: &InitialCluster, index: u64, term: u64) -> (Planted, u128) {
         let voters = cluster.members.keys().copied().collect();
         let meta = SnapshotMeta { index, term, voters, learners: Vec::new() };
@@ -71,7 +70,7 @@ impl Planted {
 }
 
 impl Cluster {
-    /// Sends a member a snapshot, piece by piece. It must be refused, and no file of it may stay.
+    /// Sends a forged snapshot to a member, and checks that it is rejected and leaves no file.
     pub async fn snapshot_is_sent(self, intruder: Intruder) {
         let Intruder { member, from, overhears, pieces, sent } = intruder;
         let who = match overhears {
@@ -114,12 +113,13 @@ impl Cluster {
             };
             let inbox = inbox.clone();
             let answer = node.spawn(async move { inbox.deliver_chunk(chunk).await }).await;
-            // The member is gone.
+            // The member has exited.
             let Ok(ack) = answer else { return };
             let taken = format_args!("piece {number} of {pieces} of a snapshot of {from}'s: {ack:?}");
             self.trace().event("intruder", format_args!("member {member}: {taken}"), &[]);
             let how = || format!("member {member} took {taken}, overheard: {overhears}");
-            // Another may have sent a part of the same: then the answer says how far that came.
+            // Another intruder may have sent part of the same snapshot. The response then has that transfer's
+            // offset.
             let is_whole = last && ack.offset == end as u64;
             assert!(ack.refused || (overhears && !is_whole), "{}", Promise::Planted.broken(how()));
             if ack.refused || ack.offset != end as u64 {
@@ -130,7 +130,7 @@ impl Cluster {
         self.none_is_named(member);
     }
 
-    /// No file of a snapshot that is out of any run's reach has a name.
+    /// Checks that the member has no snapshot file with a forged index.
     fn none_is_named(&self, member: usize) {
         for name in self.machine(member).names(Path::new(SNAPSHOTS)) {
             let index = name.split_once('-').and_then(|(index, _)| u64::from_str_radix(index, 16).ok());
@@ -140,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// The machine loses power, and a snapshot is left there that the member never had. Whether the member was up.
+    /// Cuts the machine's power and plants a forged snapshot on its disk. Returns whether the member was up.
     pub fn snapshot_is_left(&self, member: usize, ahead: u64) -> bool {
         let applied = self.handle(member).map(|handle| handle.status().applied);
         if self.is_lost(member) || !self.kill(member) {

@@ -1,4 +1,5 @@
-//! From a process's flags and directory to a running member, as in `server/embed/src/startup.rs`. The decisions are the product's.
+//! Starts a member from its flags and directory, like `server/embed/src/startup.rs`. The production code
+//! makes the decisions.
 
 use super::Cluster;
 use super::accidents::Accident;
@@ -30,7 +31,7 @@ use std::time::Duration;
 
 pub(super) const DATA_DIR: &str = "/data";
 const UNLISTED_URL: &str = "http://10.255.0.1:2380";
-/// For a peer's member list.
+/// The timeout for fetching a peer's member list.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -55,7 +56,7 @@ impl Cluster {
         self.bootstrap(process).may_return(me, |peer| self.ask(process, peer)).await
     }
 
-    /// Whether a start of this machine, which is down, would find no member and go on.
+    /// Whether starting this stopped machine would find an empty directory and bootstrap a member.
     pub(crate) async fn would_bootstrap(&self, place: usize) -> bool {
         let (machine, dir) = (self.machine(place), Path::new(DATA_DIR));
         let disk = machine.boot();
@@ -130,7 +131,7 @@ impl Cluster {
         Ok(Arc::new(self.machine(place).next_process()))
     }
 
-    /// The operator keeps a machine's flags in step with the peer URLs that the cluster has for it.
+    /// Builds a machine's bootstrap flags. The operator keeps them in sync with its registered peer URLs.
     pub(super) fn bootstrap(&self, process: &Process) -> Bootstrap {
         let (place, initial) = (process.place, &self.0.initial);
         let mut founders = initial.members.values();
@@ -226,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// Connects the checkers to the member that is about to start: the directory's, or else `new`.
+    /// Connects the checkers to the member that is about to start: the directory's owner, or else `new`.
     fn checked(&self, process: &Process, new: MemberId, deps: Deps) -> Deps {
         let (place, machine) = (process.place, self.machine(process.place));
         let (id, incarnation) = machine.owner().unwrap_or((new, Incarnation(process.seed.max(1))));
@@ -236,7 +237,8 @@ impl Cluster {
         if let Some(cluster) = machine.cluster().filter(|_| slot.is_recoverable) {
             self.0.network.set_cluster(place, cluster);
         }
-        // Nothing reaches a member on another machine unless it subscribes, so it can promise nothing unless it is a quorum by itself.
+        // A member on the wrong machine receives nothing unless it subscribes, so it cannot vote or
+        // acknowledge entries unless it is a quorum by itself.
         if !self.0.network.identify(place, id, &name) || slot.is_salvaged || slot.is_unchecked {
             let is_copy = matches!(slot.accident, Some(Accident::Copied(_)));
             let observer = is_copy.then(|| Arc::new(CopyObserver(self.0.agreement.clone())) as _);

@@ -1,8 +1,8 @@
-//! A member whose memory does not hold what was written to it ends when it looks (`scrub`), or when it writes or sends a snapshot,
-//! before anything of the damage is on a disk or at another member; and is whole once it is started again.
+//! Checks the handling of memory corruption. The member must exit at its next scrub, or when it writes or
+//! sends a snapshot, before the corruption reaches a disk or a peer. It must be healthy after a restart.
 //!
-//! Until it looks, it would tell clients what nobody wrote. That is known and bounded by how often it looks, so no client calls
-//! it meanwhile.
+//! Until then, it could return corrupt values to clients. That is a known limit, bounded by the scrub
+//! interval, so no client calls it meanwhile.
 
 use super::Cluster;
 use crate::check::Promise;
@@ -11,27 +11,27 @@ use detcd_engine::simulation::memory;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Beyond the time between two looks: files are looked at as well, and a busy member takes its time.
+/// Allowance on top of the scrub interval, because files are scrubbed too and a busy member is slow.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// No client calls this member until its memory is new.
+    /// Hides the member from clients until its memory is no longer corrupt.
     pub(crate) fn seclude(&self, place: usize) {
         self.slot(place).is_secluded = true;
     }
 
-    /// Whether that is so.
+    /// Whether the member is hidden from clients.
     pub(crate) fn is_secluded(&self, place: usize) -> bool {
         self.slot(place).is_secluded
     }
 
-    /// Once faults are over: a member whose memory is damaged ends by itself where it looks for that, and is started anew where it
-    /// does not. Then clients may call it.
+    /// After the faults, waits for a member with corrupt memory to exit, or restarts it if scrubbing is off.
+    /// Then lets clients call it again.
     pub(crate) async fn memory_is_renewed(self, place: usize) {
         let (id, since) = (self.id(place).0, simulated_now());
         if !memory::is_damaged(id) {
-            // Nothing had come that could change.
+            // There was no value to corrupt, so cancel the fault.
             memory::renew(id);
         }
         let bound = Duration::from_millis(self.0.scrub_interval_ms) + FOUND_WITHIN;

@@ -1,4 +1,4 @@
-//! Runs the product's commands that change data on a stopped machine, which may fail meanwhile.
+//! Runs the offline commands that change a stopped machine's data, and may interrupt them.
 
 use super::Cluster;
 use super::boot::Process;
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command<'a> {
-    /// Its output is the term and the index of the last entry, which sort as text.
+    /// Outputs the term and index of the last entry, zero-padded so that they sort as text.
     Check,
     Join,
     Quorum,
@@ -40,14 +40,15 @@ pub(crate) enum Command<'a> {
     RestoreMember(&'a SavedFile, &'a str),
     /// `detcd convert`, to this format.
     Convert(u32),
-    /// What a member with `--auto-rejoin` does before it starts.
+    /// The steps that a member with `--auto-rejoin` takes before it starts.
     Rejoin,
 }
 
 /// When a command is killed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Interruption {
-    /// Whether the operations are counted from the end of the successor's construction, or from its beginning.
+    /// Whether the operations are counted from when the new directory is complete, instead of from its
+    /// creation.
     pub(crate) is_late: bool,
     pub(crate) operations: u64,
     pub(crate) loses_power: bool,
@@ -118,7 +119,7 @@ impl Cluster {
         };
         self.trace().event("operator", format_args!("`recover` on {name} ends with {result:?}"), &[]);
         self.0.network.detach(place);
-        // What a command has reported as done must survive a power loss too.
+        // A result that the command has reported must also survive a power loss.
         if interruption.is_none_or(|it| it.loses_power) {
             machine.lose_power()
         } else {
@@ -184,7 +185,7 @@ impl SimHost<'_> {
 
     async fn restore_member(&self, file: &SavedFile, token: &str) -> Result<(), Box<dyn Error>> {
         let (place, dir) = (self.process.place, Path::new(DATA_DIR));
-        // The operator takes the refusal of a directory that is not empty for success.
+        // The command rejects a non-empty directory, which the operator treats as success.
         let names = self.cluster.machine(place).names(dir);
         if !names.is_empty() && !names.iter().any(|name| name == unfinished::MARKER) {
             return Ok(self.disk.sync_dir(dir).await?);

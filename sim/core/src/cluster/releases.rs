@@ -1,5 +1,5 @@
-//! An operator replaces all members by a later release, one after the other, and may go back as in docs/upgrades.md#downgrade: the
-//! downgrade is asked for first, and a member is replaced once it says that it is ready.
+//! A rolling upgrade to a later release, optionally followed by a downgrade (docs/upgrades.md#downgrade). The
+//! operator enables the downgrade first, and replaces each member once it reports that it is ready.
 
 use super::Cluster;
 use crate::clock::simulated_now;
@@ -8,12 +8,12 @@ use detcd_engine::request::{DowngradeRequest, Request, RequestError};
 use madsim::time::{sleep, timeout};
 use std::time::Duration;
 
-/// How long the operator waits for an answer.
+/// The operator's request timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two looks.
+/// The polling interval.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What an operator does about them.
+/// The state of the rolling upgrade.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Releases {
     #[default]
@@ -23,7 +23,7 @@ pub(super) enum Releases {
 }
 
 impl Cluster {
-    /// To the later release, unless an operator is at work already; then back, if that is wanted.
+    /// Upgrades all members, then downgrades them if `goes_back`. Does nothing if an upgrade is in progress.
     pub(crate) async fn upgrade(self, goes_back: bool) {
         if self.is_upgrading() {
             return;
@@ -47,13 +47,13 @@ impl Cluster {
         self.slot(place).release == Release::THIS
     }
 
-    /// Whether an operator is on the way from one release to another.
+    /// Whether an upgrade or a downgrade is in progress.
     pub(crate) fn is_upgrading(&self) -> bool {
         *self.0.releases.lock().expect("no panic while it is held") != Releases::Stay
     }
 
-    /// A member that is added once all others have gone back is of their release: it would be a new upgrade otherwise, which
-    /// nobody waits for.
+    /// Gives a new member the old release if the cluster has already downgraded. Otherwise it would start
+    /// another upgrade, which nothing waits for.
     pub(super) fn choose_release(&self, place: usize) {
         let goes_back = *self.0.releases.lock().expect("no panic while it is held") == Releases::GoBack;
         let leader = self.leader().and_then(|(leader, _)| self.handle(leader));
@@ -72,7 +72,7 @@ impl Cluster {
             };
             let answer = timeout(PATIENCE, member.request(enable.clone(), false)).await;
             self.trace().event("operator", format_args!("at place {place}: {enable:?}: {answer:?}"), &[]);
-            // An attempt whose answer got lost was made.
+            // `DowngradeInProcess` means that an earlier attempt succeeded but its response was lost.
             if matches!(answer, Ok(Ok(_) | Err(RequestError::DowngradeInProcess))) {
                 enabled_at = member.status().applied;
                 break;
@@ -81,7 +81,8 @@ impl Cluster {
         }
         self.releases_are(Releases::GoBack);
         for place in 0..self.size() {
-            // The downgrade may be over, where the last member of the later release was removed meanwhile.
+            // The downgrade may already be complete, if the last member on the later release was removed
+            // meanwhile.
             let is_ready = || {
                 let status = self.handle(place)?.status();
                 let version = status.cluster_version.max(status.storage_version);
@@ -94,8 +95,7 @@ impl Cluster {
         }
     }
 
-    /// The member's process ends, and the next one is of this release. It is given time to serve, before the next member's
-    /// turn comes.
+    /// Restarts the member with `release`, and gives it time to become ready before the next member restarts.
     async fn run_release(&self, place: usize, release: Release) {
         self.trace().event("operator", format_args!("at place {place}: release {release}"), &[]);
         self.slot(place).release = release;

@@ -1,8 +1,8 @@
-//! An operator replaces a member's machine: the member is removed, its process may go on for a while, and a new member with
-//! an empty disk is added in its place, as a voter or as a learner that is promoted. Whoever is asked may fail meanwhile, and
-//! an answer that got lost leaves it open whether the change was made: so each is asked for until the answer settles it.
+//! Member replacement. An operator removes a member, whose process may keep running for a while, and adds a
+//! new one with an empty disk, as a voter or as a learner that is then promoted. Any request may fail or lose
+//! its response, so each change is retried until a member list confirms it.
 //!
-//! Several replacements may go on at once, also while the same machine rejoins by itself.
+//! Several replacements may run concurrently, even while the same machine rejoins automatically.
 
 use super::Cluster;
 use detcd_engine::ids::MemberId;
@@ -12,27 +12,27 @@ use madsim::time::{sleep, timeout};
 use server_sim::handle::MemberHandle;
 use std::time::Duration;
 
-/// How long the operator waits for an answer.
+/// The operator's request timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two attempts.
+/// The delay between attempts.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What becomes of a place whose member is replaced.
+/// The state of a machine's member replacement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Replacement {
-    /// Nothing.
+    /// No replacement is in progress.
     #[default]
     None,
     /// The member is being removed, and may end by itself.
     Leaves,
-    /// Nobody is there.
+    /// The machine has no member.
     Vacant,
-    /// A new member is there, and may have to be promoted.
+    /// The new member has been added, and may need promotion.
     Comes,
 }
 
 impl Cluster {
-    /// Replaces the member at this place, unless that is being done.
+    /// Replaces the member on machine `place`, unless a replacement is already in progress.
     pub(crate) async fn replace(self, place: usize, as_learner: bool, lingers: Duration) {
         {
             let mut slot = self.slot(place);
@@ -67,8 +67,7 @@ impl Cluster {
         self.slot(place).replacement = Replacement::None;
     }
 
-    /// Says that the member at this place is reached at another URL, unless it is being replaced. Where it is by then,
-    /// there is nobody to be reached.
+    /// Changes the member's peer URL. Does nothing if the member is being replaced.
     pub(crate) async fn move_member(self, place: usize) {
         let (id, peer_urls) = {
             let mut slot = self.slot(place);
@@ -80,13 +79,13 @@ impl Cluster {
         };
         self.network().register(&peer_urls, place);
         self.change(MembershipChange::Update { id, peer_urls }).await;
-        // A process that is still looking for its place needs the new flags.
+        // A process that is still bootstrapping needs a restart to get the new flags.
         if self.member(place).is_none() && self.abort(place) {
             self.start(place);
         }
     }
 
-    /// A rejoin may have registered a second member there.
+    /// Removes all members registered on this machine. A rejoin may have added a second one.
     async fn remove_all_at(&self, place: usize) {
         while let Some(Member { id, .. }) = self.registered_at(place) {
             self.change(MembershipChange::Remove(id)).await;
@@ -101,13 +100,13 @@ impl Cluster {
         self.slot(place).replacement = Replacement::Leaves;
     }
 
-    /// The places whose members are being replaced.
+    /// Returns the indexes of the machines whose members are being replaced.
     pub(crate) fn replacing(&self) -> Vec<usize> {
         (0..self.size()).filter(|place| self.slot(*place).replacement != Replacement::None).collect()
     }
 
-    /// Asks one member after another until the change is made. What is refused may have been
-    /// done by the attempt before, so the members are looked at first.
+    /// Tries each member in turn until the change is applied. Each attempt lists the members first, because
+    /// an earlier attempt may have succeeded.
     async fn change(&self, change: MembershipChange) {
         let list = Request::MemberList { linearizable: true };
         let asks = [list, Request::Membership(change.clone())];
@@ -130,8 +129,9 @@ impl Cluster {
             let looks_for_new = *request == asks[0] && matches!(change, MembershipChange::Add { .. });
             let mut members = self.ask_for_members(place, &member, request.clone()).await;
             if members.is_none() && looks_for_new {
-                // A second voter whose addition was never answered is half of the quorum, and is started by nobody who waits
-                // for a quorum to list it. What a member has applied was committed.
+                // If the response to adding a second voter was lost, there is no quorum for a linearizable
+                // list until that voter starts. A serializable list is enough, because applied changes are
+                // committed.
                 let as_it_knows = Request::MemberList { linearizable: false };
                 members = self.ask_for_members(place, &member, as_it_knows).await;
             }
@@ -156,7 +156,7 @@ impl Cluster {
         }
     }
 
-    /// The machine loses power, if its process still runs, and its disk is gone.
+    /// Cuts the machine's power and wipes its disk.
     fn retire(&self, place: usize) {
         self.kill(place);
         let mut slot = self.slot(place);
@@ -164,7 +164,7 @@ impl Cluster {
         slot.machine.wipe();
     }
 
-    /// Who comes next to a place: an id that nobody had, and a URL of its own.
+    /// Returns an unused ID and peer URL for the machine's next member.
     fn next_member(&self, place: usize) -> (MemberId, Vec<String>) {
         let mut slot = self.slot(place);
         slot.generation += 1;

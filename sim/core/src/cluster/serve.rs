@@ -1,5 +1,5 @@
-//! A member's gRPC, from the moment that it is ready to the end of its last calls; as `server/embed/src/serve.rs` has
-//! it, which is not part of the simulation.
+//! Runs a member's gRPC services from readiness until its last call ends. Mirrors
+//! `server/embed/src/serve.rs`, which is not simulated.
 
 use super::Cluster;
 use crate::served::{Links, serve};
@@ -16,13 +16,13 @@ use std::time::Duration;
 const PORT: u16 = 2379;
 /// etcd's default.
 const TXN_OPS_MAX: usize = 128;
-/// Once a member has stopped, so many checks later no call of its is left unanswered. Checks rather than time: a paused
-/// machine answers nothing.
+/// All calls must end within this many polls after their member has stopped. The limit counts polls instead
+/// of time, because a paused machine cannot respond.
 const DRAIN_CHECKS_MAX: usize = 20;
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// The network to clients; `None` where members do not serve.
+    /// Returns the links to clients; `None` if members do not serve gRPC.
     pub(crate) fn links(&self) -> Option<&Links> {
         self.0.links.as_ref()
     }
@@ -32,14 +32,14 @@ impl Cluster {
         self.0.initial.id
     }
 
-    /// Where a member serves clients; `None` while it does not.
+    /// Returns a member's client address; `None` while it is not serving.
     pub fn address(&self, place: usize) -> Option<SocketAddr> {
         let slot = self.slot(place);
         let serving = slot.up.as_ref()?.serving.as_ref()?;
         (!slot.is_secluded).then_some(serving.address)
     }
 
-    /// A node for a boot. Each has an address of its own: madsim never frees one.
+    /// Creates a node for a boot. Each gets its own address, because madsim never frees one.
     pub(super) fn machine_for(&self, place: usize, name: &str, boot: u32) -> Arc<NodeHandle> {
         let runtime = Handle::current();
         let builder = runtime.create_node().name(format!("{name}.{boot}"));
@@ -49,7 +49,7 @@ impl Cluster {
         Arc::new(node)
     }
 
-    /// Serves clients from when the member is ready.
+    /// Starts serving clients once the member is ready.
     pub(super) async fn serve(self, place: usize, boot: u32, handle: MemberHandle) {
         if !handle.reaches(|status| status.is_ready).await {
             return;
@@ -61,7 +61,7 @@ impl Cluster {
         self.update_up(place, boot, |up| up.serving = Some(serving));
     }
 
-    /// The services answer what is left: the member has stopped, and says so.
+    /// Waits for the services to fail the remaining calls of a stopped member.
     pub(super) async fn drained(&self, place: usize) {
         let unanswered = {
             let slot = self.slot(place);

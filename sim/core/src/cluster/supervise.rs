@@ -1,5 +1,5 @@
-//! A process supervisor: a member that ends by itself is started again. First its error is checked: a member may end
-//! only if its disk failed, and may refuse to start only if its disk was damaged or exchanged.
+//! A process supervisor, which checks why a member exited and restarts it. A member may exit only if its disk
+//! failed, and may refuse to start only if its disk was corrupted or exchanged.
 
 use super::Cluster;
 use super::replace::Replacement;
@@ -16,16 +16,16 @@ use server_sim::member::{MemberError, StartError};
 use std::fmt;
 use tokio::sync::mpsc;
 
-/// A member ended by itself.
+/// Reports that a member has exited.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) place: usize,
-    /// Which of its boots.
+    /// The boot number of the process.
     pub(super) boot: u32,
     pub(super) end: End,
 }
 
-/// How.
+/// Why a process exited.
 #[derive(Debug)]
 pub(super) enum End {
     Refused(Refusal),
@@ -33,7 +33,7 @@ pub(super) enum End {
     /// A recovery is unfinished.
     Unprepared(String),
     Failed(MemberError),
-    /// Unless it restarts itself, it exits with success.
+    /// The member was removed. It exits successfully unless it restarts itself.
     Removed {
         member: MemberId,
         restarts: bool,
@@ -57,25 +57,25 @@ impl fmt::Display for End {
     }
 }
 
-/// What follows.
+/// The supervisor's reaction to an exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Restart,
-    /// Until its volume changes or the faults end.
+    /// The member stays down until its volume changes or the faults end.
     StaysDown,
-    /// It was removed; another comes in its place.
+    /// The member was removed and will be replaced.
     Leaves,
 }
 
 impl Cluster {
-    /// Ends with the run.
+    /// Handles exits until the run ends.
     pub(super) async fn supervise(self, mut ended: mpsc::UnboundedReceiver<Ended>) {
         while let Some(Ended { place, boot, end }) = ended.recv().await {
             let is_current = {
                 let slot = self.slot(place);
                 slot.up.is_some() && slot.boots == boot
             };
-            // Its machine lost power meanwhile: its error is of no importance.
+            // The machine has lost power meanwhile, so the error is irrelevant.
             if !is_current || self.machine(place).is_down() {
                 continue;
             }
@@ -106,7 +106,7 @@ impl Cluster {
         }
     }
 
-    /// The error is the invariant that forbids this end.
+    /// Decides how to handle an exit. Returns the violated invariant if the exit is not allowed.
     fn check_end(&self, place: usize, end: &End) -> Result<Verdict, Promise> {
         let (machine, is_unchecked) = (self.machine(place), self.slot(place).is_unchecked);
         let allow = |is_allowed: bool, verdict, promise| is_allowed.then_some(verdict).ok_or(promise);
@@ -137,7 +137,7 @@ impl Cluster {
                 allow(self.memory_budget_bytes().is_some(), Verdict::Restart, Promise::StaysUp)
             }
             End::Failed(MemberError::Disk(error)) => {
-                // It lagged, and its peers have compacted a value that is corrupt here.
+                // The member lagged, and its peers have compacted a value that is corrupt on its disk.
                 let refetches =
                     machine.is_damaged() && error.to_string().contains("the next start fetches their state");
                 allow(machine.has_failed() || refetches, Verdict::Restart, Promise::StaysUp)

@@ -1,7 +1,7 @@
-//! Disk faults while the power is on: errors, no room, slowness.
+//! Faults of a running disk: I/O errors, lack of space, and slowness.
 //!
-//! After a failed sync the bytes that were to be synced read back as before and are never written: the kernel has
-//! marked them clean. A later sync that succeeds proves nothing. A failed write may have written some sectors.
+//! After a failed sync, the data still reads back but may never reach the disk, because the kernel has marked
+//! the pages clean. A later successful sync proves nothing. A failed write may have written some sectors.
 
 use super::{DiskProfile, LONGEST_SYNC, Machine, State};
 use crate::clock::simulated_now;
@@ -14,28 +14,28 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationKind {
-    /// To list, open, measure or read.
+    /// List, open, get the length or read.
     Read,
-    /// To create, write, rename or remove.
+    /// Create, write, rename or remove.
     Write,
-    /// To make durable.
+    /// Sync a file or a directory.
     Sync,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct DiskFaults {
-    /// The next operation of a kind, after so many more of it, fails.
+    /// Scheduled errors: the kind of operation, and how many of that kind succeed first.
     fails: Vec<(OperationKind, u64)>,
     full_until: Duration,
-    /// For all files together.
+    /// The limit on the total size of all files.
     capacity_bytes: Option<u64>,
-    /// Syncs of the log take so long, until then.
+    /// The duration of slow WAL syncs, and the time at which the fault ends.
     slow_syncs: (Duration, Duration),
-    /// Whatever is done to a snapshot takes so long, until then.
+    /// The duration of slow snapshot operations, and the time at which the fault ends.
     slow_snapshots: (Duration, Duration),
-    /// Reads or syncs below a directory take so long.
+    /// Fixed latencies for reads or syncs below a directory.
     delays: Vec<(&'static str, OperationKind, Duration)>,
-    /// What failed in this boot, when and where; and whether for lack of room.
+    /// The errors in this boot: the time, the path, and whether the member may keep running.
     failed: Vec<(Duration, PathBuf, bool)>,
 }
 
@@ -56,12 +56,12 @@ impl DiskFaults {
 }
 
 impl Machine {
-    /// After so many more of this kind, an operation fails with an input/output error.
+    /// Schedules an I/O error for the operation of this kind that follows `after` more.
     pub fn fail(&self, kind: OperationKind, after: u64) {
         self.lock().faults.fails.push((kind, after));
     }
 
-    /// There is no room until then.
+    /// Makes the disk full until `until`.
     pub fn fill(&self, until: Duration) {
         let faults = &mut self.lock().faults;
         faults.full_until = faults.full_until.max(until);
@@ -73,29 +73,29 @@ impl Machine {
         state.faults.capacity_bytes = Some(state.filesystem.used_bytes() + free_bytes);
     }
 
-    /// Syncs of the log take this long, until then.
+    /// Makes each WAL sync last `takes`, until `until`.
     pub fn slow_syncs(&self, takes: Duration, until: Duration) {
         self.lock().faults.slow_syncs = (takes, until);
     }
 
-    /// Everything done to a snapshot takes this long, until then.
+    /// Makes each snapshot operation last `takes`, until `until`.
     pub fn slow_snapshots(&self, takes: Duration, until: Duration) {
         self.lock().faults.slow_snapshots = (takes, until);
     }
 
-    /// Reads or syncs of files below a directory with this name take this long, until the faults end.
+    /// Makes reads or syncs below a directory named `dir` last `takes`, until the faults end.
     #[doc(hidden)]
     pub fn delay(&self, dir: &'static str, kind: OperationKind, takes: Duration) {
         self.lock().faults.delays.push((dir, kind, takes));
     }
 
-    /// Whether the present boot received an error.
+    /// Whether an operation has failed in the current boot.
     pub fn has_failed(&self) -> bool {
         !self.lock().faults.failed.is_empty()
     }
 
-    /// When the present boot received an error after which a member must end: of the log, or of its own snapshot. It may
-    /// wait for room.
+    /// Returns the time of the current boot's first fatal error: a failure to write the WAL or the member's
+    /// own snapshot. A full disk is not fatal, because the member may wait for space.
     pub fn must_end_since(&self) -> Option<Duration> {
         let state = self.lock();
         let is_own = |path: &Path| is_log(path) || path.ends_with("checkpoint.snap.tmp");
@@ -112,7 +112,7 @@ impl State {
             .map(|capacity_bytes| capacity_bytes.saturating_sub(self.filesystem.used_bytes()))
     }
 
-    /// The error that an operation gets, if it fails.
+    /// Returns the error to inject into an operation, if any.
     pub(super) fn fails(&mut self, kind: OperationKind, needed_bytes: u64, path: &Path) -> Option<io::Error> {
         let is_full = needed_bytes > 0
             && (simulated_now() < self.faults.full_until
@@ -134,7 +134,7 @@ impl State {
         };
         self.trace.event(&self.name, format_args!("disk fails: {error}"), &[]);
         let is_full = error.kind() == io::ErrorKind::StorageFull;
-        // What is read while a member runs is read again at its next start: it need not end for that.
+        // A failed read is not fatal, because the next start reads the data again.
         let may_go_on = is_full || kind == OperationKind::Read;
         self.faults.failed.push((simulated_now(), path.to_owned(), may_go_on));
         Some(error)

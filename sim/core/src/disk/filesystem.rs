@@ -1,4 +1,4 @@
-//! The simulated filesystem of one disk: directories that name files, each with its live and its durable content.
+//! The simulated file system of one disk. Every file and directory has a live and a durable state.
 //!
 //! A directory's changes become durable when it is synced. A crash before that keeps any subset of them, applied in
 //! their order; a rename is one change. A rename between directories becomes durable as a whole, when either is synced.
@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// A file or a directory, whatever its name.
+/// Identifies a file or a directory, independently of its name.
 pub(super) type Inode = u64;
 const ROOT: Inode = 0;
 
@@ -24,7 +24,7 @@ enum Node {
 struct Directory {
     live: BTreeMap<String, Inode>,
     durable: BTreeMap<String, Inode>,
-    /// Since the last sync, in order.
+    /// The changes since the last sync, in order.
     pending: Vec<Change>,
 }
 
@@ -94,8 +94,8 @@ impl SimFilesystem {
 
     pub(super) fn create(&mut self, path: &Path) -> io::Result<Inode> {
         let (dir, name) = self.parent(path)?;
-        // A new file rather than an emptied one: whether the old bytes or none are found after a crash is the same
-        // question as whether the directory's entry is the old or the new one.
+        // Create a new inode instead of truncating. A crash then leaves the old contents if and only if it
+        // leaves the old directory entry.
         self.add(dir, name, Node::File(Image::default()))
     }
 
@@ -176,13 +176,13 @@ impl SimFilesystem {
     }
 
     pub(super) fn finish_sync(&mut self, inode: Inode, point: SyncPoint) {
-        // A file that was removed while its sync ran needs none.
+        // A file that was removed during its sync can be ignored.
         if let Some(Node::File(image)) = self.nodes.get_mut(&inode) {
             image.finish_sync(point);
         }
     }
 
-    /// A whole file appears, durably.
+    /// Creates a file with these contents, durably.
     pub(super) fn leave(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let inode = self.create(path)?;
         let file = self.file(inode)?;
@@ -222,7 +222,7 @@ impl SimFilesystem {
         found
     }
 
-    /// The machine goes down; what is found when it comes back is live and durable both.
+    /// Simulates a power failure. The surviving state becomes both live and durable.
     pub(super) fn lose_power(&mut self, stream: &mut Stream) {
         self.open_files.clear();
         let survival = Survival::draw(stream);
@@ -244,7 +244,7 @@ impl SimFilesystem {
         self.forget_nameless();
     }
 
-    /// Drops what no directory names, nor would after a crash, unless it is open.
+    /// Frees the inodes that are not open and have no live, durable or pending directory entry.
     fn forget_nameless(&mut self) {
         let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
         let mut named: Vec<Inode> = open.map(|(inode, _)| *inode).chain([ROOT]).collect();
@@ -291,7 +291,7 @@ impl SimFilesystem {
     }
 }
 
-/// `Path::components` would take several percent of a run.
+/// Splits a path into names. `Path::components` would take several percent of a run's time.
 pub(super) fn names(path: &Path) -> impl DoubleEndedIterator<Item = &str> {
     path.to_str()
         .expect("simulated paths are UTF-8")
@@ -304,7 +304,7 @@ mod tests {
     use super::*;
     use crate::random::Seed;
 
-    /// What a crash can leave under the names of `dir`, over many seeds.
+    /// Returns the distinct listings of the root directory that a crash can leave, over many seeds.
     fn outcomes(change: impl Fn(&mut SimFilesystem)) -> Vec<Vec<String>> {
         let mut seen = BTreeSet::new();
         for seed in 0..200 {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_name_is_certain_only_once_its_directory_is_synced() {
+    fn new_file_is_durable_only_after_directory_sync() {
         let create = |filesystem: &mut SimFilesystem| _ = filesystem.create(Path::new("/a")).unwrap();
         assert_eq!(outcomes(create), [vec![], vec!["a".to_owned()]]);
         let durable = |filesystem: &mut SimFilesystem| {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_shows_one_name_or_the_other() {
+    fn rename_is_atomic_across_crash() {
         let rename = |filesystem: &mut SimFilesystem| {
             filesystem.create(Path::new("/old")).unwrap();
             filesystem.sync_dir(Path::new("/")).unwrap();
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_file_may_come_back() {
+    fn unsynced_removal_may_be_lost() {
         let remove = |filesystem: &mut SimFilesystem| {
             filesystem.create(Path::new("/a")).unwrap();
             filesystem.sync_dir(Path::new("/")).unwrap();

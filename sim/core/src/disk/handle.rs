@@ -1,4 +1,4 @@
-//! `server_sim::disk::Disk` as one boot of a member sees it.
+//! The implementation of `server_sim::disk::Disk` for one boot of a member.
 
 use super::faults::OperationKind;
 use super::filesystem::Inode;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const EIO: i32 = 5;
 
-/// A disk as one boot of a member sees it.
+/// A handle to a machine's disk that is valid for one boot.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     machine: Machine,
@@ -21,7 +21,7 @@ pub struct SimDisk {
     stays_open: bool,
 }
 
-/// An operation, for the trace and for the faults that it may meet.
+/// Describes an operation for tracing and fault injection.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
     kind: OperationKind,
@@ -55,8 +55,8 @@ impl SimDisk {
         SimDisk { stays_open: true, ..self }
     }
 
-    /// An operation that takes effect now. It never completes if the power has failed; where a fault is
-    /// due, `failing` does the part that takes effect.
+    /// Performs an operation, which takes effect immediately. It never completes if the power has failed. If
+    /// an error is injected, `failing` applies the partial effect instead.
     fn ask<T: Send + 'static>(
         &self,
         asked: Asked<'_>,
@@ -96,7 +96,7 @@ impl SimDisk {
         })
     }
 
-    /// As `ask`, where a failure changes nothing.
+    /// Like `ask`, for an operation whose failure has no effect.
     fn now<T: Send + 'static>(
         &self,
         asked: Asked<'_>,
@@ -110,7 +110,7 @@ impl SimDisk {
         !state.is_down && state.boot == self.boot
     }
 
-    /// As `now`, for an operation that a pinned path guards.
+    /// Like `now`, but first checks that the path is still on the pinned volume.
     fn change<T: Send + 'static>(
         &self,
         asked: Asked<'_>,
@@ -137,7 +137,7 @@ impl SimDisk {
     }
 }
 
-/// Keeps a directory locked while its boot lasts.
+/// Holds a directory lock until it is dropped or its boot ends.
 struct Locked {
     disk: SimDisk,
     dir: PathBuf,
@@ -202,7 +202,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         let asked = Asked { kind: OperationKind::Sync, doing: "sync_dir", path: dir, needed_bytes: 0 };
-        // Names are in the file system's journal: after a failure they are as little durable as before.
+        // Directory entries are journaled, so a failed sync leaves their durability unchanged.
         self.change(asked, |state| state.filesystem.sync_dir(dir))
     }
 
@@ -215,7 +215,7 @@ impl Disk for SimDisk {
         Box::pin(std::future::ready(Ok(self.machine.lock().free_bytes())))
     }
 
-    /// Calls take effect when they are made: there is none to wait for.
+    /// Operations take effect immediately, so none is in flight.
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
         let mut state = self.machine.lock();
         if state.boot == self.boot && !self.stays_open {
@@ -280,7 +280,7 @@ impl File for SimFile {
         })
     }
 
-    /// Zeros change nothing where they are allowed, so this checks only that no record is in the range.
+    /// Writing zeros to unused space changes nothing, so this only checks that the range holds no record.
     fn initialize(&self, range: std::ops::Range<u64>) {
         if let Ok(image) = self.disk.machine.lock().file(self.volume, self.inode) {
             let found = image.read(place(range.start), place(range.end - range.start));

@@ -1,28 +1,28 @@
-//! The content of a file, sector by sector: as reads return it, and as it may be after a power failure.
+//! The contents of a file by sector, both as reads return them and as a power failure may leave them.
 
 use crate::random::Stream;
 use std::collections::BTreeMap;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 pub(super) const SECTOR: usize = 512;
 
 /// One file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
-    /// What reads see.
+    /// The contents that reads return.
     live: Vec<u8>,
-    /// What is certain after a crash.
+    /// The contents that are guaranteed to survive a crash.
     durable: Vec<u8>,
-    /// Of each sector written since the last sync, what it held after each write, with the write's number: any of
-    /// them may be what a crash leaves.
+    /// For each sector written since the last sync, its contents after each write, with the write's number. A
+    /// crash may leave any of these versions.
     pending: BTreeMap<usize, Vec<(u64, Vec<u8>)>>,
     writes: u64,
-    /// Of the writes since the last sync that were not of zeros, where the first one began: each of them implies that
-    /// what lies before is durable. `None` where there were none.
+    /// The lowest offset of a nonzero write since the last sync, if any. Such a write implies that the
+    /// preceding bytes are durable.
     unsynced_from: Option<usize>,
-    /// Where the furthest write that was not of zeros ended.
+    /// The highest end offset of a nonzero write.
     used: usize,
-    /// Something durable implies that all before this is durable.
+    /// Durable data proves that all bytes before this offset are durable.
     proved: usize,
     /// The offsets of bad sectors.
     pub(super) unreadable: Vec<usize>,
@@ -55,7 +55,8 @@ impl Image {
         }
     }
 
-    /// The start of a write that failed. It is no valid record, so it proves nothing about the bytes before it.
+    /// Writes the prefix of a failed write. It is not a valid record, so it proves nothing about the bytes
+    /// before it.
     pub(super) fn write_torn(&mut self, offset: usize, bytes: &[u8]) {
         let unsynced_from = self.unsynced_from;
         self.write(offset, bytes);
@@ -66,13 +67,13 @@ impl Image {
         self.live.resize(self.live.len().max(length), 0);
     }
 
-    /// Where a sync that begins now stands: it makes durable what was written before, not what comes meanwhile.
+    /// Starts a sync, which covers earlier writes but not concurrent ones.
     pub(super) fn begin_sync(&self) -> SyncPoint {
         SyncPoint { writes: self.writes, length: self.live.len(), unsynced_from: self.unsynced_from }
     }
 
     pub(super) fn finish_sync(&mut self, point: SyncPoint) {
-        // What was cut off meanwhile does not come back.
+        // Do not undo a truncation that happened during the sync.
         let length = point.length.min(self.live.len());
         self.durable.resize(self.durable.len().max(length), 0);
         self.proved = self.proved.max(point.unsynced_from.unwrap_or(0).min(length));
@@ -88,7 +89,7 @@ impl Image {
         self.pending.retain(|_, versions| !versions.is_empty());
     }
 
-    /// The sync failed: of what it was to cover some is durable, and the rest never will be, though it is read back.
+    /// Fails a sync. Some of its sectors become durable. The others never will, although reads return them.
     pub(super) fn fail_sync(&mut self, point: SyncPoint, stream: &mut Stream) {
         for (sector, versions) in &mut self.pending {
             let covered = versions.iter().take_while(|(write, _)| *write <= point.writes).count();
@@ -101,14 +102,14 @@ impl Image {
         self.pending.retain(|_, versions| !versions.is_empty());
     }
 
-    /// Everything before this is durable, and something durable implies it. The cache is written out first, as happens
-    /// some time after each write.
+    /// Flushes the cache, as the kernel eventually would, and returns the offset up to which durable data
+    /// proves that the file is durable.
     pub(super) fn proved(&mut self) -> usize {
         for (sector, versions) in std::mem::take(&mut self.pending) {
             let (_, held) = versions.last().expect("a sector is pending with what was written");
             put(&mut self.durable, sector, held);
         }
-        // What a failed sync dropped is not written later.
+        // Sectors that a failed sync dropped are not written later.
         if let Some(from) = self.unsynced_from
             && self.durable.get(..self.used) == self.live.get(..self.used)
         {
@@ -121,12 +122,12 @@ impl Image {
         self.proved = self.proved.max(self.settled());
     }
 
-    /// How many bytes hold something, all of them durable; 0 where that is not so.
+    /// Returns the number of used bytes if the whole file is durable, and 0 otherwise.
     pub(super) fn settled(&self) -> usize {
         if self.pending.is_empty() && self.durable == self.live { self.used } else { 0 }
     }
 
-    /// Other bytes, on the disk and in the cache. Whether they are others.
+    /// Overwrites bytes both on the disk and in the cache. Returns whether anything changed.
     pub(super) fn overwrite(&mut self, offset: usize, bytes: &[u8]) -> bool {
         let range = offset..offset + bytes.len();
         if self.durable.len() < range.end || self.live[range.clone()] == *bytes {
@@ -137,8 +138,8 @@ impl Image {
         true
     }
 
-    /// The power fails: every unsynced sector is as one of its writes left it, or as if there had been none; the
-    /// length is the old or the new one.
+    /// Simulates a power failure. Each unsynced sector keeps its old contents or those of any of its writes,
+    /// and the file keeps its old or its new length.
     pub(super) fn lose_power(&mut self, stream: &mut Stream, survival: Survival) {
         let mut found = std::mem::take(&mut self.durable);
         let grew = self.live.len() > found.len();
@@ -150,7 +151,7 @@ impl Image {
                 let (_, held) = &versions[stream.index(versions.len())];
                 let length = found.len();
                 put(&mut found, sector, held);
-                // A sector beyond the length that survived belongs to no file.
+                // Drop a sector that lies beyond the surviving length.
                 found.truncate(length);
             }
         }
@@ -160,7 +161,7 @@ impl Image {
         self.unsynced_from = None;
     }
 
-    /// What is behind this place is gone, on the disk and in the cache. Whether there was anything.
+    /// Truncates the file both on the disk and in the cache. Returns whether durable data was lost.
     pub(super) fn cut(&mut self, length: usize) -> bool {
         let is_shorter = length < self.durable.len();
         self.durable.truncate(length);
@@ -181,7 +182,7 @@ fn put(bytes: &mut Vec<u8>, sector: usize, held: &[u8]) {
     bytes[start..end].copy_from_slice(held);
 }
 
-/// How far a sync reaches.
+/// The writes that a sync covers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SyncPoint {
     writes: u64,
@@ -189,14 +190,14 @@ pub(super) struct SyncPoint {
     unsynced_from: Option<usize>,
 }
 
-/// What one crash does to everything unsynced.
+/// Which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Survival {
-    /// The whole cache was written out just before.
+    /// The whole cache was flushed just before the crash.
     All,
-    /// Nothing was.
+    /// No unsynced change survives.
     Nothing,
-    /// Each change for itself, this many in a million.
+    /// Each change survives independently, with this probability per million.
     Some(u32),
 }
 
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives_and_the_rest_may_not() {
+    fn crash_keeps_synced_data_and_may_lose_the_rest() {
         let mut image = Image::default();
         image.write(0, b"kept");
         image.finish_sync(image.begin_sync());
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_does_not_cover_what_was_written_while_it_ran() {
+    fn sync_excludes_concurrent_writes() {
         let mut image = Image::default();
         image.write(0, b"old");
         let point = image.begin_sync();
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_does_not_lengthen_what_was_cut_while_it_ran() {
+    fn sync_does_not_undo_concurrent_truncation() {
         let mut image = Image::default();
         image.write(0, &[1; 1024]);
         let point = image.begin_sync();
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_failed_is_not_made_good_by_the_next() {
+    fn later_sync_does_not_repair_failed_sync() {
         for seed in 0..20 {
             let mut image = Image::default();
             image.write(0, &[1; SECTOR]);
@@ -274,12 +275,12 @@ mod tests {
             image.finish_sync(image.begin_sync());
             let kept = image.durable[0];
             crash(&mut image, Survival::All);
-            assert_eq!(image.read(0, 1), [kept], "what a crash leaves was decided when the sync failed");
+            assert_eq!(image.read(0, 1), [kept], "the failed sync decides the durable contents");
         }
     }
 
     #[test]
-    fn later_sectors_survive_where_earlier_ones_do_not() {
+    fn sectors_survive_crash_independently() {
         let mut seen = std::collections::BTreeSet::new();
         for seed in 0..50 {
             let mut image = Image::default();

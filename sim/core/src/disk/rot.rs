@@ -1,10 +1,8 @@
-//! Damage to durable data: flipped bits, sectors of zeros, writes that went to the wrong sector, and files that end too
-//! early.
+//! Corruption of durable data: flipped bits, zeroed sectors, misdirected writes and truncated files.
 //!
-//! Only what a member can notice is damaged. In the newest segment of its log that is what lies before something
-//! durable that implies it: the closing record behind the last batch, once it has left the cache, or the next batch (see
-//! `detcd_engine::wal`). A disk that damages what it holds has long written out what was in the cache before: so that is
-//! done first. How many members of a cluster may be damaged is decided by the plan.
+//! Only detectable corruption is injected. In the newest WAL segment, that means data followed by a durable
+//! closing record or a later batch (see `detcd_engine::wal`). The cache is flushed first, because real
+//! corruption occurs long after write-back. The plan decides how many members may be corrupted.
 
 use super::faults::{is_log, is_snapshot};
 use super::filesystem::SimFilesystem;
@@ -14,35 +12,35 @@ use crate::random::Stream;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Which file is damaged.
+/// The kind of file to corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DamagedFile {
-    /// A segment of the log.
+    /// A WAL segment.
     Log,
     /// The newest snapshot.
     Snapshot,
-    /// The description of the data directory.
+    /// The data directory's metadata file.
     Meta,
     /// An index run.
     Index,
 }
 
-/// How it is damaged.
+/// The kind of corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Damage {
     /// One bit is flipped.
     FlippedBit,
-    /// A sector is zeros.
+    /// A sector is zeroed.
     EmptySector,
-    /// A sector holds what was written to another one of the file.
+    /// A sector is overwritten with another sector of the file.
     MisdirectedWrite,
-    /// The file ends here.
+    /// The file is truncated.
     CutEnd,
 }
 
-/// What happens to a single byte.
+/// A fault of a single byte.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flaw {
     FlippedBit,
@@ -73,8 +71,8 @@ impl Machine {
         true
     }
 
-    /// Damages a file at a place, in millionths of what can be damaged of it. The file; `None` where there is
-    /// nothing yet whose damage could be noticed.
+    /// Corrupts a file at a position given in millionths of its eligible bytes. Returns its path, or `None`
+    /// if no detectable corruption is possible yet.
     pub fn damage(&self, file: DamagedFile, damage: Damage, at_per_million: u32) -> Option<PathBuf> {
         let mut state = self.lock();
         let damaged = state.filesystem.damage(file, damage, at_per_million)?;
@@ -99,7 +97,7 @@ impl Machine {
         }
     }
 
-    /// Does nothing if the WAL has only one.
+    /// Removes the newest WAL segment, unless it is the only one.
     pub(crate) fn remove_newest_segment(&self) {
         let mut state = self.lock();
         let segments = state.filesystem.with_extension("wal");
@@ -108,7 +106,7 @@ impl Machine {
         }
     }
 
-    /// With its parity file. Does nothing if there is none.
+    /// Removes a random index run and its parity file, if there is a run.
     pub(crate) fn remove_any_run(&self, stream: &mut Stream) {
         let mut state = self.lock();
         let runs = state.filesystem.with_extension("idx");
@@ -133,13 +131,13 @@ impl Machine {
         paths.iter().for_each(|path| state.lose(path));
     }
 
-    /// As if an earlier release had written the index runs.
+    /// Removes all parity files, as if an earlier release had written the index runs.
     pub(crate) fn remove_parity_files(&self) {
         let mut state = self.lock();
         state.filesystem.with_extension("par").iter().for_each(|path| state.lose(path));
     }
 
-    /// It changes when the file is replaced or removed.
+    /// Returns the file's inode, which changes when the file is replaced or removed.
     pub(crate) fn inode(&self, path: &Path) -> Option<impl PartialEq + use<>> {
         self.lock().filesystem.open(path).ok()
     }
@@ -162,8 +160,8 @@ impl Machine {
         !self.lock().filesystem.find_copies("val", pattern).is_empty()
     }
 
-    /// Whether an error at a start reports damage that was done: it names a damaged file, or for the log one that
-    /// follows from it.
+    /// Whether injected corruption explains a startup error: the error names a corrupted file, or any file of
+    /// a corrupted WAL.
     pub fn explains(&self, error: &str) -> bool {
         let State { damaged, .. } = &*self.lock();
         damaged.iter().any(|path| {
@@ -257,10 +255,10 @@ impl SimFilesystem {
         found
     }
 
-    /// A file of this kind, an offset in it, and how many of its bytes may be damaged.
+    /// Returns a file of this kind, an offset in it, and the number of its bytes that may be corrupted.
     fn locate(&mut self, file: DamagedFile, at_per_million: u32) -> Option<(PathBuf, usize, usize)> {
         let mut found = self.files_of(file);
-        // Names of segments and snapshots are numbers of a fixed length.
+        // Segment and snapshot names are fixed-width numbers, so they sort by age.
         found.sort();
         let newest = found.len().checked_sub(1)?;
         if !matches!(file, DamagedFile::Log | DamagedFile::Index) {
@@ -280,7 +278,7 @@ impl SimFilesystem {
         None
     }
 
-    /// How many bytes of a file, from its start, could be damaged so that it is noticed.
+    /// Returns the length of the file's prefix in which corruption is detectable.
     fn exposed(&mut self, path: &Path, is_newest_of_log: bool) -> usize {
         let Ok(inode) = self.open(path) else { return 0 };
         let Ok(image) = self.file(inode) else { return 0 };
@@ -289,7 +287,7 @@ impl SimFilesystem {
 }
 
 impl super::image::Image {
-    /// Whether anything changed.
+    /// Corrupts the file at `at`, and returns whether anything changed.
     fn damage(&mut self, damage: Damage, at: usize, range: usize) -> bool {
         let start = at / SECTOR * SECTOR;
         let sector = match damage {
@@ -323,7 +321,7 @@ mod tests {
         Machine::new("m0".to_owned(), profile, Seed(1).stream("disk"), Trace::default())
     }
 
-    /// A log of two writes, each synced, with the second at 1024.
+    /// Writes a WAL file with two synced writes, the second at offset 1024.
     async fn two_writes(machine: &Machine) -> super::super::SimDisk {
         let disk = machine.boot();
         let dir = Path::new("/data/member/wal");
@@ -341,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_something_durable_proves_is_damaged() {
+    fn only_provably_durable_bytes_are_corrupted() {
         madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
             for (is_closed, at_per_million, place) in
                 [(false, 0, 0), (false, 500_000, 512), (false, 999_999, 1023), (true, 999_999, 2047)]

@@ -42,8 +42,8 @@ impl Machine {
 }
 
 impl State {
-    /// Parsing every snapshot would be slow. The first from each temporary file in a boot is the one that can meet what a crash
-    /// left behind.
+    /// Returns a file's contents only for its first rename in a boot, because parsing every snapshot would be
+    /// slow. Only the first can be affected by the leftovers of a crash.
     fn unchecked_bytes(&mut self, path: &Path) -> Option<Vec<u8>> {
         if !self.checked_snapshots.insert(path.to_owned()) {
             return None;

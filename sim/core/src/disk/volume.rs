@@ -1,4 +1,4 @@
-//! Which volume a machine's paths lead to. A file that is open stays on its volume, as after a mount over its directory.
+//! Volumes and mounts. An open file stays on its volume, as it does after a mount over its directory.
 
 use super::filesystem::{Inode, SimFilesystem};
 use super::image::{Image, SyncPoint};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VolumeId(u64);
 
-/// A volume that no machine has.
+/// A detached volume.
 #[derive(Debug)]
 pub(crate) struct Volume {
     id: VolumeId,
@@ -28,10 +28,10 @@ pub(super) struct Mounts {
     /// The root file system while the data volume is mounted, and the data volume while it is not.
     hidden: (VolumeId, SimFilesystem),
     has_changed: bool,
-    /// In this boot: where the process has locked its directory, and which volume it has pinned.
+    /// The volume on which the current process has locked its directory, and the volume that it has pinned.
     locked: Option<VolumeId>,
     pinned: Option<VolumeId>,
-    /// In this boot.
+    /// Whether a mount has changed during this boot.
     has_moved: bool,
 }
 
@@ -74,7 +74,7 @@ impl Machine {
         self.lock().mounts.has_changed
     }
 
-    /// Whether that happened under the present process.
+    /// Whether a mount has changed under the current process.
     pub(crate) fn has_moved(&self) -> bool {
         self.lock().mounts.has_moved
     }
@@ -119,7 +119,7 @@ impl Machine {
         self.detach();
     }
 
-    /// A process that has not pinned its directory must not use another volume either.
+    /// Panics if a process without a pin accesses another volume than the one that it has locked.
     pub(super) fn require_own_volume(&self, path: &Path) {
         let state = self.lock();
         let Mounts { locked, pinned, visible, .. } = state.mounts;
@@ -132,12 +132,13 @@ impl Machine {
         }
     }
 
-    /// Whose data directory the volume holds. `None` if it has none, or that cannot be read.
+    /// Returns the member and incarnation of the volume's data directory. `None` if it is missing or
+    /// unreadable.
     pub(crate) fn owner(&self) -> Option<(MemberId, Incarnation)> {
         Some((MemberId(self.meta_field("member ")?), Incarnation(self.meta_field("incarnation ")?)))
     }
 
-    /// The cluster of that member.
+    /// Returns the cluster ID of the volume's data directory.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.meta_field("cluster ").map(ClusterId)
     }
@@ -172,7 +173,7 @@ impl State {
         self.on_volume(volume)?.0.file(inode)
     }
 
-    /// Nothing may be acknowledged that the next start would not find.
+    /// Fails if the volume has moved, because the next start would not find the acknowledged data.
     pub(super) fn finish_sync(&mut self, volume: VolumeId, inode: Inode, point: SyncPoint) -> io::Result<()> {
         self.on_volume(volume)?.0.finish_sync(inode, point);
         self.check_pin()

@@ -9,34 +9,34 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The table stands between these lines.
+/// The marker lines around the generated table.
 pub const MARKS: (&str, &str) = ("<!-- bugs: written by `mutants --write` -->", "<!-- end of bugs -->");
 
-/// How the last hunt of a bug ended.
+/// The result of the last successful search for a bug.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Found {
-    /// That found it.
+    /// The seed that found the bug.
     pub seed: u64,
-    /// So many were run until it did.
+    /// The number of seeds run until it was found.
     pub seeds: u64,
-    /// How long these runs were for their clusters, without that which found it.
+    /// The simulated time of the runs that passed.
     pub simulated_secs: u64,
-    /// The promise that it broke.
+    /// The violated invariant.
     pub broke: String,
 }
 
-/// The last hunts, by bug. A bug that is not there was never found.
+/// The latest search results, by bug name. A bug without an entry was not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Hunts(BTreeMap<String, Found>);
 
-/// Where directed plans and hunts are.
+/// Returns the directory of the saved cases and search results.
 pub fn directory() -> PathBuf {
     Path::new(env!("SIM_DIR")).join("corpus/bugs")
 }
 
-/// A bug's directed plan.
+/// Returns the path of a bug's saved case.
 pub fn plan_path(bug: &Bug) -> PathBuf {
     directory().join(format!("{}.json", bug.name))
 }
@@ -46,10 +46,10 @@ impl Hunts {
         directory().join("hunts.json")
     }
 
-    /// As they are kept; none where there is no file.
+    /// Loads the saved results. They are empty if the file does not exist.
     ///
     /// # Errors
-    /// The file and what is wrong with it.
+    /// Fails if the file cannot be read or parsed.
     pub fn load() -> Result<Hunts, String> {
         let path = Hunts::path();
         match std::fs::read_to_string(&path) {
@@ -59,17 +59,18 @@ impl Hunts {
         }
     }
 
-    /// Keeps them.
+    /// Saves the results.
     ///
     /// # Errors
-    /// The file that could not be written, and why.
+    /// Fails if the file cannot be written.
     pub fn save(&self) -> Result<(), String> {
         let path = Hunts::path();
         let text = serde_json::to_string_pretty(self).expect("plain data") + "\n";
         std::fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// A hunt ended. One that found nothing removes the result of an earlier one: the simulator has become weaker.
+    /// Records a search. An unsuccessful one removes the earlier result, because the simulator no longer
+    /// finds the bug.
     pub fn note(&mut self, hunt: impl Into<Hunt>) {
         let hunt = hunt.into();
         let Some((case, broken)) = &hunt.found else {
@@ -85,7 +86,7 @@ impl Hunts {
         self.0.insert(hunt.bug.name.to_owned(), found);
     }
 
-    /// What found a bug last.
+    /// Returns the latest result for a bug.
     pub fn of(&self, bug: &Bug) -> Option<&Found> {
         self.0.get(bug.name)
     }
@@ -109,10 +110,10 @@ impl Hunts {
     }
 }
 
-/// `text` with the table in place of what stood between the marks.
+/// Returns `text` with the part between the markers replaced by `table`.
 ///
 /// # Errors
-/// The marks are not there.
+/// Fails if a marker is missing.
 pub fn with_table(text: &str, table: &str) -> Result<String, String> {
     let (begin, end) = MARKS;
     let lacks = || format!("expected the lines {begin:?} and {end:?}, in this order");
@@ -121,7 +122,7 @@ pub fn with_table(text: &str, table: &str) -> Result<String, String> {
     Ok(format!("{before}{begin}\n{table}{end}{after}"))
 }
 
-/// What found a bug.
+/// How a bug was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FoundBy {
     SavedCase,
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_stands_between_its_marks() {
+    fn table_replaces_text_between_markers() {
         let text = format!("before\n{}\nold\n{}\nafter\n", MARKS.0, MARKS.1);
         let expected = format!("before\n{}\n| new |\n{}\nafter\n", MARKS.0, MARKS.1);
         assert_eq!(with_table(&text, "| new |\n"), Ok(expected));
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_speaks_of_bugs_that_there_are() {
+    fn saved_results_name_existing_bugs() {
         let hunts = Hunts::load().unwrap();
         for name in hunts.0.keys() {
             bugs::named(name).unwrap();

@@ -1,20 +1,21 @@
-//! How long things take: a median and a shape. The tails are what finds things, so they are drawn exactly, and with
-//! integers alone: a logarithm of the platform's own could make two machines run one seed differently.
+//! Delay distributions, each given by a median and a shape. The tails expose bugs, so they are sampled
+//! exactly. Only integers are used, because a platform's logarithm could make a seed run differently on two
+//! machines.
 //!
-//! A shape is its quantiles at 0, 1/2, 3/4, 7/8 and so on. A draw first takes the level (each is half as
-//! likely as the one before), then a value between its quantiles.
+//! A shape is defined by its quantiles at 0, 1/2, 3/4, 7/8 and so on. A draw first picks a level, each half
+//! as likely as the previous one, and then a value between that level's quantiles.
 
 use crate::random::Stream;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Nothing takes longer: by then every waiter has given up, as if it had been lost.
+/// The cap on delays. All timeouts are shorter, so a longer delay would be equivalent to a loss.
 const LONGEST: Duration = Duration::from_secs(20);
 
 /// The quantiles of a shape at 1 - 2^-level, in thousandths of the median.
 type Quantiles = [u64; 17];
 
-/// -log2 of what is left: a straight line.
+/// The quantile is -log2 of the tail probability, which is linear in the level.
 const EXPONENTIAL: Quantiles = [
     50, 1_000, 2_000, 3_000, 4_000, 5_000, 6_000, 7_000, 8_000, 9_000, 10_000, 11_000, 12_000, 13_000,
     14_000, 15_000, 16_000,
@@ -34,36 +35,36 @@ const PARETO: Quantiles = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Delay {
-    /// Half of them are shorter.
+    /// The median delay.
     pub median_us: u64,
-    /// How they lie around it.
+    /// The shape of the distribution.
     pub shape: Shape,
 }
 
-/// What kind of distribution.
+/// The shape of a delay distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
     /// Always the median.
     Fixed,
-    /// From half of it to one and a half.
+    /// Uniform between 0.5 and 1.5 times the median.
     Uniform,
     /// Waiting for an event of a Poisson process.
     Exponential,
     /// The product of many small delays.
     Lognormal,
-    /// Mostly short, and now and then thousands of times as long.
+    /// Usually short, but occasionally thousands of times longer.
     Pareto,
 }
 
 impl Shape {
-    /// All of them.
+    /// All shapes.
     pub const ALL: [Shape; 5] =
         [Shape::Fixed, Shape::Uniform, Shape::Exponential, Shape::Lognormal, Shape::Pareto];
 }
 
 impl Delay {
-    /// One delay.
+    /// Draws a delay.
     pub fn draw(self, stream: &mut Stream) -> Duration {
         let Delay { median_us, shape } = self;
         let quantiles = match shape {
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
     use crate::random::Seed;
 
-    /// The median, the 99th and the 99.9th of a hundred, and the longest, of 100,000 draws, in milliseconds.
+    /// Returns the median, the 99th and 99.9th percentiles and the maximum of 100,000 draws, in milliseconds.
     fn quantiles(shape: Shape) -> [u128; 4] {
         let mut stream = Seed(3).stream("test");
         let delay = Delay { median_us: 10_000, shape };
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shape_has_its_tail() {
+    fn shapes_have_expected_quantiles() {
         for (shape, wanted) in [
             (Shape::Fixed, [10..=10, 10..=10, 10..=10, 10..=10]),
             (Shape::Uniform, [9..=11, 14..=15, 14..=15, 14..=15]),

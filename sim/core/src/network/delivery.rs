@@ -1,4 +1,4 @@
-//! The delivery of frames: each is lost, or in flight until some time, perhaps twice, perhaps with other bytes.
+//! Frame delivery. Each frame is either lost or scheduled to arrive, possibly duplicated or corrupted.
 
 use super::{Address, Corruption, DeliveryProfile, Flow, LinkState, NetworkProfile, Order, Packet, State};
 use crate::clock::simulated_now;
@@ -140,7 +140,8 @@ impl State {
         is_cut || usual || extra
     }
 
-    /// How long a frame waits in the queue of its link; `None` where the queue is full.
+    /// Queues a frame and returns the time until it has been transmitted, or `None` if the link's queue is
+    /// full.
     fn waits(&mut self, from: Address, to: Address, bytes: usize) -> Option<Duration> {
         let (bytes_per_ms, queue_bytes) = (self.profile.bytes_per_ms, self.profile.queue_bytes);
         if bytes_per_ms == 0 {
@@ -149,7 +150,7 @@ impl State {
         let now = simulated_now();
         let link = self.links.get_mut(&(from, to)).expect("a link between two");
         let waits = link.busy_until.saturating_sub(now);
-        // An empty queue takes a frame of any size.
+        // An empty queue accepts a frame of any size.
         if waits > Duration::from_micros(queue_bytes * 1000 / bytes_per_ms) {
             return None;
         }
@@ -158,7 +159,7 @@ impl State {
         Some(waits + takes)
     }
 
-    /// Which bytes arrive, where, and what is wrong with them.
+    /// Draws a defect for a frame. Returns the bytes to deliver, their destination and the defect.
     fn corruption(
         &mut self,
         flow: Flow,
@@ -224,7 +225,8 @@ impl State {
                 self.insert(until, order, packet);
                 continue;
             }
-            // Another member at the addressee's home rejects the connection, and a copy elsewhere is not misrouted to.
+            // Another member at the addressee's home rejects the connection. A frame is never misrouted to a
+            // copy of its addressee.
             let is_misrouted = packet.corruption == Some(Corruption::CrossWired);
             if now < link.cut_until || (self.machines[packet.to].member == packet.addressee) == is_misrouted {
                 self.counts.lost += 1;
@@ -246,7 +248,7 @@ impl State {
         None
     }
 
-    /// A receiver refused a frame: its connection closes, and all frames in flight on it are lost.
+    /// Closes a connection after its receiver has rejected a frame. All frames in flight on it are lost.
     pub(super) fn close(&mut self, from: Address, to: Address, addressee: MemberId) {
         self.drop_in_flight(|packet| (packet.from, packet.to) == (from, to));
         if let Some(inbox) = &self.machines[from].inbox {
@@ -263,7 +265,7 @@ impl State {
         }
     }
 
-    /// A process has started again: others may not have noticed that its connections are dead.
+    /// Simulates half-open connections after a restart: some peers keep writing to the dead ones for a while.
     pub(super) fn half_open(&mut self, place: Address) {
         let now = simulated_now();
         for other in (0..self.machines.len()).filter(|other| *other != place) {
@@ -275,7 +277,7 @@ impl State {
         }
     }
 
-    /// How long a piece of a snapshot, or its answer, takes one way; `None` where it is lost.
+    /// Returns the one-way delay of a snapshot piece or its response, or `None` if it is lost.
     pub(super) fn piece_takes(&mut self, from: Address, to: Address, bytes: usize) -> Option<Duration> {
         let delivery = self.profile.delivery(FrameKind::Piece);
         if self.is_lost(from, to, FrameKind::Piece, delivery) {
@@ -289,7 +291,8 @@ impl State {
         Some(clogged + waits + delay * link.slowness)
     }
 
-    /// The bytes of a piece as they arrive: their number does not change, as the transport checks it.
+    /// Returns a piece as it arrives, possibly corrupted. Its length never changes, because the transport
+    /// checks that.
     pub(super) fn piece_arrives(&mut self, from: Address, to: Address, piece: Bytes) -> Bytes {
         let per_million = self.profile.corrupts_per_million;
         let stream = self.stream_of((from, to, FrameKind::Piece));
@@ -305,7 +308,7 @@ fn is_answer_for_reads(body: &PeerBody) -> bool {
         if message.kind == RaftMessageKind::HeartbeatResponse && !message.context.is_empty())
 }
 
-/// Other bytes: one bit is flipped, or the end is missing.
+/// Corrupts a frame by flipping one bit or truncating it.
 fn corrupt(frame: &Bytes, stream: &mut Stream) -> Bytes {
     if stream.happens(300_000) {
         return frame.slice(..stream.index(frame.len()));

@@ -1,4 +1,4 @@
-//! A link: one direction between two members, named by their places.
+//! Directed links between members, which are identified by index.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Link {
-    /// Who sends.
+    /// The index of the sender.
     pub from: usize,
-    /// Who receives.
+    /// The index of the receiver.
     pub to: usize,
 }
 
 impl Link {
-    /// Every direction between any two of so many members.
+    /// Returns all directed links in a cluster of this size.
     pub fn all(members: usize) -> impl Iterator<Item = Link> {
         let pairs = (0..members).flat_map(move |from| (0..members).map(move |to| Link { from, to }));
         pairs.filter(|link| link.from != link.to)

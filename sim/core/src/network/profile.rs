@@ -1,4 +1,4 @@
-//! How a network treats what is sent over it: plain data, drawn from the seed.
+//! Network settings: plain data, drawn from the seed.
 
 use super::delay::{Delay, Shape};
 use super::link::Link;
@@ -8,109 +8,109 @@ use detcd_engine::raft::RaftMessageKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Networks in a million in which answers to heartbeats, and no others, come again much later. Late appends and
-/// heartbeats would keep members following a leader that is cut off, and no other would be elected.
+/// The share of networks that duplicate only heartbeat responses with a long delay. Late appends and
+/// heartbeats would keep members following a partitioned leader, which would prevent an election.
 const ECHOES_PER_MILLION: u32 = 150_000;
 
-/// How the network between the members behaves, before any fault of the plan.
+/// The behaviour of the peer network apart from the planned faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkProfile {
-    /// How frames are treated.
+    /// The default delivery settings.
     pub usual: DeliveryProfile,
-    /// Kinds that are treated differently.
+    /// Overrides for some kinds of frames.
     pub kinds: BTreeMap<FrameKind, DeliveryProfile>,
-    /// Links on which everything takes longer.
+    /// Links with longer delays.
     pub slow_links: Vec<SlowLink>,
-    /// Which frame of a link comes first.
+    /// The delivery order on each link.
     pub order: Order,
-    /// What a link carries; 0 for any amount.
+    /// The bandwidth of a link; 0 for unlimited.
     pub bytes_per_ms: u64,
-    /// What waits in the queue of a link; what does not fit is lost.
+    /// The capacity of a link's queue. Frames that do not fit are lost.
     pub queue_bytes: u64,
-    /// Frames and pieces of snapshots that arrive with other bytes than they were sent with, in a million.
+    /// The share of frames and snapshot pieces that are corrupted, per million.
     pub corrupts_per_million: u32,
-    /// Frames that arrive at a third member, in a million.
+    /// The share of frames that are misrouted to a third member, per million.
     pub cross_wires_per_million: u32,
-    /// Frames that arrive as if sent by a member of another cluster, in a million.
+    /// The share of frames that carry another cluster's ID, per million.
     pub foreign_per_million: u32,
-    /// Losses that are reported to the sender, in a million: a connection that breaks.
+    /// The share of losses that are reported to the sender as a broken connection, per million.
     #[serde(rename = "told_per_million")]
     pub reported_losses_per_million: u32,
-    /// Starts after which a member receives nothing from another one for a while, in a million: the other still writes
-    /// to the connection of the last boot, which is half open.
+    /// The probability per million that a peer keeps writing to a half-open connection after a member
+    /// restarts, so that the member receives nothing from it for a while.
     pub half_open_per_million: u32,
-    /// For so long at most.
+    /// The maximum lifetime of a half-open connection.
     pub half_open_ms_max: u64,
 }
 
-/// How frames of a kind are treated.
+/// The delivery settings for one kind of frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeliveryProfile {
-    /// One way.
+    /// The one-way delay.
     pub delay: Delay,
-    /// Lost, in a million.
+    /// The share of frames that are lost, per million.
     pub drops_per_million: u32,
-    /// Arrive twice, in a million.
+    /// The share of frames that are duplicated, per million.
     pub duplicates_per_million: u32,
-    /// How much later the second one is.
+    /// The extra delay of a duplicate.
     pub duplicate_delay: Delay,
 }
 
-/// A link on which everything takes longer.
+/// A link with longer delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SlowLink {
-    /// Which.
+    /// The affected link.
     pub link: Link,
-    /// So many times as long.
+    /// The factor by which delays are multiplied.
     pub times: u32,
 }
 
-/// Which frame of a link comes first.
+/// The order in which a link delivers frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Order {
-    /// Each has a delay of its own.
+    /// Each frame has an independent delay.
     Free,
-    /// None overtakes another, as on one connection.
+    /// Frames arrive in order, as on a single connection.
     Fifo,
-    /// Those that arrive within a window come all at its end, the last one first.
+    /// The frames that arrive within a window are delivered at its end, in reverse order.
     LastFirst {
-        /// The window.
+        /// The length of the window.
         window_us: u64,
     },
 }
 
-/// What a frame is about.
+/// The kind of message in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FrameKind {
-    /// Entries of the log.
+    /// Log entries.
     Append,
-    /// Which of them are durable.
+    /// A response to an append.
     AppendResponse,
-    /// Votes and pre-votes, with their answers, and the request to campaign at once.
+    /// Vote and pre-vote requests and responses, and `TimeoutNow`.
     Vote,
-    /// A leader's.
+    /// A leader's heartbeat.
     Heartbeat,
-    /// Its answer.
+    /// A response to a heartbeat.
     HeartbeatResponse,
-    /// Commands for the leader.
+    /// Commands forwarded to the leader.
     Forward,
-    /// An index to read at, and its answer.
+    /// A read-index request or response.
     ReadIndex,
-    /// Of leases, and its answer.
+    /// A lease request or response.
     Lease,
     /// The hash of a member's state.
     StateHash,
-    /// A piece of a snapshot, or its answer.
+    /// A snapshot piece or its response.
     Piece,
 }
 
 impl FrameKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [FrameKind; 10] = [
         FrameKind::Append,
         FrameKind::AppendResponse,
@@ -124,7 +124,7 @@ impl FrameKind {
         FrameKind::Piece,
     ];
 
-    /// Of a message.
+    /// Returns the kind of a message.
     pub fn of(body: &PeerBody) -> FrameKind {
         match body {
             PeerBody::Raft(message) => match message.kind {
@@ -151,7 +151,7 @@ impl FrameKind {
 }
 
 impl NetworkProfile {
-    /// The network of a seed, between so many members.
+    /// Draws the profile for a cluster of `members` from `seed`.
     pub fn draw(seed: Seed, members: usize) -> NetworkProfile {
         let mut stream = seed.stream("swarm/network");
         let usual = DeliveryProfile::draw(&mut stream);
@@ -197,7 +197,7 @@ impl NetworkProfile {
         profile
     }
 
-    /// Calm: nothing is lost, duplicated, corrupted or reordered; delays are short.
+    /// Returns this profile with short delays, and without loss, duplication, corruption or reordering.
     pub fn calm(&self) -> NetworkProfile {
         let median_us = self.usual.delay.median_us.min(10_000);
         let delay = Delay { median_us, shape: Shape::Exponential };
@@ -215,14 +215,15 @@ impl NetworkProfile {
         }
     }
 
-    /// How frames of a kind are treated.
+    /// Returns the delivery settings for a kind of frame.
     pub fn delivery(&self, kind: FrameKind) -> DeliveryProfile {
         self.kinds.get(&kind).copied().unwrap_or(self.usual)
     }
 }
 
 impl DeliveryProfile {
-    /// Many are duplicated about a second later, when the leader that they answer may have been deposed.
+    /// Duplicates many frames about a second later, when the leader that they respond to may have been
+    /// deposed.
     fn with_echoes(usual: DeliveryProfile) -> DeliveryProfile {
         let duplicate_delay = Delay { median_us: 1_000_000, shape: Shape::Exponential };
         DeliveryProfile { duplicates_per_million: 200_000, duplicate_delay, ..usual }

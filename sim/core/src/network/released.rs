@@ -1,4 +1,4 @@
-//! The released methods that name a machine by its member.
+//! Methods of the released API, which identify a machine by its member ID.
 
 use super::{Network, SimTransport};
 use detcd_engine::ids::MemberId;

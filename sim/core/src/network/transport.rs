@@ -16,7 +16,7 @@ use std::time::Duration;
 const RETRANSMISSIONS_MAX: u32 = 20;
 const RETRANSMISSION_DELAY: Duration = Duration::from_millis(100);
 
-/// The transport of one boot to the other members.
+/// The peer transport of one boot.
 #[derive(Clone, Debug)]
 pub struct SimTransport {
     network: Network,
@@ -29,7 +29,8 @@ impl SimTransport {
         SimTransport { network, place, boot }
     }
 
-    /// Makes a call outside the peer protocol. `respond` gets the place of the machine that it reaches.
+    /// Makes a call outside the peer protocol. `respond` receives the index of the machine that the call
+    /// reaches.
     pub(crate) async fn call<T, F: Future<Output = T>>(
         &self,
         peer: &Member,
@@ -41,7 +42,7 @@ impl SimTransport {
         transmit(&self.network, to, self.place, 64).await.map(|()| response)
     }
 
-    /// Whether this boot is the one that is up.
+    /// Whether this transport belongs to the machine's running process.
     fn is_current(&self, state: &State) -> bool {
         state.machines[self.place].boot == self.boot && state.machines[self.place].node.is_some()
     }
@@ -55,7 +56,7 @@ impl Transport for SimTransport {
         }
     }
 
-    /// Whom a message is for says where it goes.
+    /// A no-op, because messages are routed by their addressee.
     fn set_members(&self, _: &[Member]) {}
 
     fn send(&self, message: PeerMessage) {
@@ -66,7 +67,7 @@ impl Transport for SimTransport {
     }
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
-        // A task of its own: a piece whose sender has given up waiting still arrives.
+        // Use a separate task, so that the piece arrives even if its sender stops waiting.
         let carried = madsim::task::spawn(carry_chunk(self.network.clone(), self.place, to, chunk));
         Box::pin(async move { carried.await.ok()? })
     }
@@ -116,13 +117,13 @@ async fn serve(network: &Network, peer: Address, request: FetchRequest) -> io::R
         let donor = network.lock().machines[peer].donor.as_ref().and_then(Weak::upgrade);
         return Ok(donor.ok_or(io::ErrorKind::ConnectionRefused)?.serve(request));
     };
-    // On the peer's node, so that the call ends with the peer.
+    // Run on the peer's node, so that the call fails if the peer dies.
     node.spawn(async move { inbox.serve_fetch(request) })
         .await
         .map_err(|_| io::ErrorKind::ConnectionReset.into())
 }
 
-/// One message of a call. As with TCP, a lost one is retransmitted for a while.
+/// Transmits one message of a call. As with TCP, a lost message is retransmitted for a while.
 async fn transmit(network: &Network, from: Address, to: Address, bytes: usize) -> io::Result<()> {
     for _ in 0..RETRANSMISSIONS_MAX {
         let takes = {
@@ -161,7 +162,7 @@ async fn carry_chunk(
         state.trace.received(state.name(to), state.name(me), &words, &chunk.piece);
         (node, inbox)
     };
-    // On the receiver's node: it does not end with the sender, but with the receiver.
+    // Run on the receiver's node, so that the task dies with the receiver and not with the sender.
     let ack = node.spawn(async move { inbox.deliver_chunk(chunk).await }).await.ok()?;
     let back = network.lock().piece_takes(to, me, 16)?;
     sleep(back).await;

@@ -1,5 +1,5 @@
-//! Classes of faults, each of which a run has often or not at all. A run with a few faults of every class finds less
-//! than one with many of a few classes.
+//! Fault classes. Each class is either frequent in a run or absent, because many faults of a few classes find
+//! more bugs than a few faults of every class.
 
 use crate::random::Seed;
 use serde::{Deserialize, Serialize};
@@ -46,12 +46,13 @@ pub enum FaultClass {
     LostWalTails,
 }
 
-/// How many faults of each class a run has. A class that is not there is off.
+/// The number of faults of each class in a run. A missing class is disabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Rates(pub BTreeMap<FaultClass, u64>);
 
-/// Of each class: its name, never changed, as streams are seeded by it; and how many a run has at most.
+/// Each class, with its name and its maximum number of faults per run. The names seed random streams, so they
+/// must never change.
 const CLASSES: [(FaultClass, &str, u64); 34] = [
     (FaultClass::Kills, "kills", 8),
     (FaultClass::KillsAtOperation, "kills_at_operation", 8),
@@ -90,7 +91,7 @@ const CLASSES: [(FaultClass, &str, u64); 34] = [
 ];
 
 impl Rates {
-    /// Each class is on with a probability that is drawn for the run: from one in ten to one in two.
+    /// Draws the rates. Each class is enabled with a per-run probability between 10% and 50%.
     pub fn draw(seed: Seed) -> Rates {
         let on_per_million = seed.stream("swarm/rates").pick(&[100_000, 250_000, 500_000]);
         let draw = |(class, name, most): &(FaultClass, &str, u64)| {
@@ -110,7 +111,7 @@ impl FaultClass {
         CLASSES.iter().map(|(class, ..)| *class)
     }
 
-    /// Its name.
+    /// Returns the class's name.
     pub fn name(self) -> &'static str {
         let named = CLASSES.iter().find(|(class, ..)| *class == self);
         named.expect("the table has every class").1

@@ -1,4 +1,4 @@
-//! One fault of a class, with everything about it drawn.
+//! Draws a fault of a given class, with all its parameters.
 
 use super::class::FaultClass;
 use super::fault::{Clog, Fault, Loss, Outage, PlannedFault};
@@ -19,8 +19,8 @@ pub(super) struct Targets {
 }
 
 impl Targets {
-    /// One fault of a class and when it happens; of this ordinal, so that it stays what it is when others go. `None`
-    /// where there is no member that it may be injected into.
+    /// Draws a fault of `class` and its time. It depends on `ordinal` but not on other faults. Returns `None`
+    /// if no member is eligible.
     pub(super) fn planned(
         &self,
         class: FaultClass,
@@ -77,8 +77,8 @@ impl Targets {
                 after: count(stream),
             },
             FaultClass::FullDisks => Fault::FullDisk { member, for_ms: while_ms(stream) },
-            // Recovery must tell corruption of the last batch from a torn write. A uniform position almost never hits that
-            // batch, and the member has to crash before it writes another.
+            // Recovery must distinguish corruption of the last batch from a torn write. A uniform position
+            // almost never hits that batch, and the member has to crash before it writes another.
             FaultClass::Rot if stream.happens(300_000) => Fault::Rot {
                 member: self.fragile(stream)?,
                 file: DamagedFile::Log,
@@ -109,7 +109,7 @@ impl Targets {
                 let comes = stream.happens(700_000);
                 Fault::Wipe { member, stranger_after_ms: comes.then(|| stream.within(1..2000)) }
             }
-            // Alone, it would found a new cluster, which nothing can detect.
+            // A sole member would found a new cluster, which is undetectable.
             FaultClass::Unmounts | FaultClass::Misplacements if members == 1 => return None,
             FaultClass::Unmounts => Fault::Unmount {
                 member,
@@ -204,11 +204,11 @@ fn count(stream: &mut Stream) -> u64 {
     stream.within(0..most)
 }
 
-/// The links that one of the known shapes of partitions takes away.
+/// Draws a partition of one of the known shapes, and returns the links that it cuts.
 pub(super) fn shape(members: usize, stream: &mut Stream) -> Vec<Link> {
     let mut order: Vec<usize> = (0..members).collect();
     stream.shuffle(&mut order);
-    // Where members stand in the shape.
+    // Each member's position in the shape.
     let mut place = vec![0; members];
     for (at, member) in order.iter().enumerate() {
         place[*member] = at;
@@ -220,24 +220,24 @@ pub(super) fn shape(members: usize, stream: &mut Stream) -> Vec<Link> {
         let (from, to) = (place[link.from], place[link.to]);
         let sides = (from < half, to < half);
         match kind {
-            // A split, whole or one way.
+            // A split, in both directions or in one.
             0..=2 => sides.0 != sides.1,
             3 => sides == (true, false),
-            // A bridge: the last one is on both sides.
+            // A bridge: the last member reaches both sides.
             4 => from + 1 < members && to + 1 < members && sides.0 != sides.1,
             // A chain.
             5 => from.abs_diff(to) > 1,
-            // A ring: each receives only from the one before it.
+            // A ring: each member receives only from its predecessor.
             6 => to != (from + 1) % members,
-            // Any links.
+            // Random links.
             _ => stream.happens(share),
         }
     };
     Link::all(members).filter(|link| is_cut(link)).collect()
 }
 
-/// Late frames arrive about when the others have a leader of their own: after one election timeout, and before the one
-/// that is cut off steps down, after two at most.
+/// Times the late frames to arrive about when the others have elected a new leader: after one election
+/// timeout, but before the old leader steps down, which takes at most two.
 fn cut_off_leader(members: usize, stream: &mut Stream) -> Fault {
     let most_ms = stream.pick(&[500, 1500, 3500]);
     let base_ms = stream.within(most_ms / 4..most_ms);
@@ -245,7 +245,7 @@ fn cut_off_leader(members: usize, stream: &mut Stream) -> Fault {
     Fault::CutOffLeader { late_ms, for_ms: stream.within(base_ms..6000) }
 }
 
-/// Links are clogged one after another, and freed in another order.
+/// Clogs links one after another, and unclogs them in a different order.
 fn swizzle(members: usize, stream: &mut Stream) -> Fault {
     let mut links: Vec<Link> = Link::all(members).collect();
     stream.shuffle(&mut links);

@@ -1,23 +1,24 @@
-//! A fault. Its name in a case file is the variant's, in snake case, and is never changed.
+//! The faults that a plan can contain. Case files use the variants' names in snake case, so these must never
+//! change.
 
 use super::class::FaultClass;
 use crate::disk::{Damage, DamagedFile, OperationKind};
 use crate::network::{FrameKind, Link};
 use serde::{Deserialize, Serialize};
 
-/// A link that holds back for a while what is sent over it.
+/// A link that temporarily holds back its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Clog {
-    /// Which.
+    /// The affected link.
     pub link: Link,
-    /// Since the fault.
+    /// The delay from the start of the fault.
     pub after_ms: u64,
-    /// For so long.
+    /// The duration of the clog.
     pub for_ms: u64,
 }
 
-/// How a member forgets.
+/// How a member loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Loss {
@@ -25,291 +26,294 @@ pub enum Loss {
     OldImage,
     /// After a clean stop, the last records of its WAL are overwritten together with their closing record.
     WalTail {
-        /// How much.
+        /// The number of bytes to overwrite.
         size_bytes: usize,
-        /// With what.
+        /// The byte to overwrite them with.
         filler: u8,
     },
 }
 
-/// All machines lose power after a member has forgotten something. It returns first, with the members that never had that.
+/// A power failure of all machines after a member has lost entries. That member restarts first, together with
+/// the members that never had the entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Outage {
-    /// They get no entries from the beginning of the fault until the outage.
+    /// The members that receive no entries from the start of the fault until the outage.
     pub lagging: Vec<usize>,
-    /// Since the loss.
+    /// The delay from the loss to the outage.
     pub after_ms: u64,
-    /// The others return so much later.
+    /// How much later the other members restart.
     pub for_ms: u64,
 }
 
-/// A fault. Members are named by their place.
+/// A fault. Members are identified by their index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
-    /// The machine loses power and comes back.
+    /// The machine loses power and restarts.
     Kill {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// Without power for so long.
+        /// The duration of the power failure.
         down_ms: u64,
     },
-    /// As `Kill`, in the middle of its so many-th disk operation from now.
+    /// Like `Kill`, but in the middle of a disk operation.
     KillAtOperation {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// How many operations are still done.
+        /// The number of disk operations that complete first.
         operations: u64,
-        /// Without power for so long.
+        /// The duration of the power failure.
         down_ms: u64,
     },
     /// All machines lose power at once.
     KillAll {
-        /// Without power for so long.
+        /// The duration of the power failure.
         down_ms: u64,
     },
-    /// The process ends at once, as by SIGKILL; the machine stays up and keeps what was written.
+    /// The process is killed, as by SIGKILL. The machine stays up, so no writes are lost.
     Abort {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// Not started again for so long.
+        /// The delay before the restart.
         down_ms: u64,
     },
-    /// The machine loses power again and again: in the middle of this many-th disk operation of each of its next
-    /// boots.
+    /// The machine loses power repeatedly, during a disk operation in each of its next boots.
     Storm {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// One a boot.
+        /// For each boot, the number of disk operations that complete first.
         operations: Vec<u64>,
     },
-    /// The member stops as it does on SIGTERM, and starts again at once.
+    /// The member stops gracefully, as on SIGTERM, and restarts immediately.
     StopInOrder {
-        /// Which.
+        /// The affected member.
         member: usize,
     },
     /// The process is paused; its disk and the network are not.
     Pause {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// For so long.
+        /// The duration of the pause.
         for_ms: u64,
     },
-    /// Nothing passes these links.
+    /// The links drop all frames.
     Cut {
-        /// Which.
+        /// The affected links.
         links: Vec<Link>,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// The leader is cut off: nothing that is sent to it or by it from now on arrives. What is in flight to it
-    /// already arrives, but late.
+    /// The leader is partitioned: all new frames to and from it are lost. Frames already in flight to it
+    /// arrive late.
     CutOffLeader {
-        /// By the places of the others: what is in flight from there takes so long at least.
+        /// The minimum delay of the frames in flight from each other member, in index order.
         late_ms: Vec<u64>,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// The leader is cut off as above, and the last answer of each other member to a heartbeat that confirms reads
-    /// arrives at it again and again: the leader of an earlier term counts them and steps down late.
+    /// Like `CutOffLeader`, but each follower's last response to a read-index heartbeat is redelivered
+    /// repeatedly. The deposed leader counts these responses and steps down late.
     RepeatAnswers {
-        /// One of each member in this time.
+        /// The interval between redeliveries.
         each_ms: u64,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// Links hold back what is sent, one after another, and let it go in another order.
+    /// Links are clogged one after another, and unclogged in a different order.
     Swizzle {
-        /// Which, when and for how long.
+        /// The links and their schedules.
         clogs: Vec<Clog>,
     },
-    /// Of one kind of frames, some are lost.
+    /// Some frames of one kind are lost.
     Lose {
-        /// On these links.
+        /// The affected links.
         links: Vec<Link>,
-        /// Which.
+        /// The affected kind of frame.
         kind: FrameKind,
-        /// So many in a million.
+        /// The loss rate.
         per_million: u32,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// Syncs of the log take long.
+    /// WAL syncs are slow.
     SlowSyncs {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// So long.
+        /// The duration of each sync.
         sync_ms: u64,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// Whatever is done to a snapshot on the disk takes long.
+    /// Disk operations on snapshots are slow.
     SlowSnapshots {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// So long, each time.
+        /// The duration of each operation.
         each_ms: u64,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// An operation of the disk fails with an input/output error.
+    /// A disk operation fails with an I/O error.
     FailDisk {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// Of which kind.
+        /// The kind of operation that fails.
         operation: OperationKind,
-        /// After so many more of that kind.
+        /// The number of operations of that kind that succeed first.
         after: u64,
     },
-    /// The disk has no room.
+    /// The disk is full.
     FullDisk {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// Durable data of a file is damaged. A member that cannot replace it from its peers stays down.
+    /// A file's durable data is corrupted. A member that cannot repair it from its peers stays down.
     Rot {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// Which.
+        /// The kind of file.
         file: DamagedFile,
-        /// How.
+        /// The kind of corruption.
         damage: Damage,
-        /// Where, in millionths of what can be damaged.
+        /// The position, in millionths of the eligible bytes.
         at_per_million: u32,
-        /// The machine loses power as well, so that the member comes to read it.
+        /// Whether the machine also loses power, so that the member reads the file when it restarts.
         kills: bool,
     },
-    /// The machine loses power and its disk is empty.
+    /// The machine loses power and its disk is wiped.
     Wipe {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// It starts again with its flags after so long; with `None`, when the faults end.
+        /// The delay before it restarts with its old flags. With `None`, it restarts when the faults end.
         #[serde(default)]
         stranger_after_ms: Option<u64>,
     },
-    /// The data volume is absent for a while, so the path leads to the root file system.
+    /// The data volume is unmounted for a while, so the data directory is on the root file system.
     Unmount {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// The machine boots without it. Otherwise it disappears under the process.
+        /// Whether the machine reboots without the volume. Otherwise it is unmounted under the running
+        /// process.
         reboots: bool,
-        /// It is mounted under the running process. Otherwise the machine reboots with it.
+        /// Whether the volume is remounted under the running process. Otherwise the machine reboots with it.
         returns_live: bool,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
     /// The machine boots with another machine's volume for a while.
     Misplace {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// Whose.
+        /// The member whose volume is used.
         from: usize,
-        /// It gets a copy. Otherwise the two volumes are swapped.
+        /// Whether the machine gets a copy. Otherwise the two volumes are swapped.
         is_copy: bool,
-        /// For so long.
+        /// The duration of the fault.
         for_ms: u64,
     },
-    /// A member loses what it has acknowledged, and no checksum shows it.
+    /// A member loses acknowledged entries in a way that no checksum detects.
     Forget {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// How.
+        /// The kind of loss.
         loss: Loss,
-        /// The loss comes this much later. An image is that old.
+        /// The delay until the loss, which is also the age of an old image.
         span_ms: u64,
-        /// What makes its vote decisive.
+        /// An optional outage that makes the member's vote decisive.
         outage: Option<Outage>,
     },
-    /// An intruder on the peer port sends a member a snapshot of a state that no member had: see `cluster/intruder.rs`.
+    /// An intruder sends a forged snapshot to a member's peer port (`cluster/intruder.rs`).
     SendSnapshot {
-        /// Whom.
+        /// The receiver.
         member: usize,
-        /// As this member, counted on from the receiver; as no member where that is the receiver itself.
+        /// The offset from the receiver's index to the claimed sender's. If that is the receiver, a
+        /// non-member's ID is used.
         from: usize,
-        /// It has overheard the leader: it sends with its incarnation and term.
+        /// Whether the intruder impersonates the leader, with its incarnation and term.
         overhears: bool,
-        /// In so many pieces.
+        /// The number of pieces that the snapshot is split into.
         pieces: usize,
-        /// Of which so many in a million are sent.
+        /// The share of the pieces that are sent.
         sent_per_million: u32,
-        /// Then the machine loses power, for so long; `None` where it does not.
+        /// The duration of a subsequent power failure, if any.
         down_ms: Option<u64>,
     },
-    /// The machine loses power, and comes back with a snapshot in its directory that the member never had.
+    /// The machine loses power, and restarts with a forged snapshot in its directory.
     LeaveSnapshot {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// Its index is so far beyond what the member had applied.
+        /// How far the snapshot's index is beyond the member's applied index.
         ahead: u64,
-        /// Without power for so long.
+        /// The duration of the power failure.
         down_ms: u64,
     },
     /// A member's clock stalls.
     ClockStall {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// For so long.
+        /// The duration of the stall.
         for_ms: u64,
     },
-    /// A machine's clock runs at another rate, also after a start.
+    /// A machine's clock changes its rate. The rate persists across restarts.
     ClockRate {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// It shows so many microseconds a second; a million is true.
+        /// The clock's new rate. One million is exact.
         micros_per_second: u32,
     },
     /// A member's clock jumps forward.
     ClockJump {
-        /// Which.
+        /// The affected member.
         member: usize,
-        /// By so much.
+        /// The size of the jump.
         by_ms: u64,
     },
-    /// An operator removes a member and adds a new one in its place. Where one is being replaced already, nothing.
+    /// An operator replaces a member with a new one. Ignored if the member is already being replaced.
     Replace {
-        /// Which.
+        /// The member to replace.
         member: usize,
-        /// The new one is a learner first.
+        /// Whether the new member joins as a learner.
         as_learner: bool,
-        /// The old process is left alone for so long.
+        /// How long the old process keeps running after its removal.
         lingers_ms: u64,
     },
-    /// An operator replaces all members by a later release, one after the other. Where that is being done already, nothing.
+    /// An operator performs a rolling upgrade to a later release. Ignored if one is in progress.
     Upgrade {
-        /// And then by the earlier one again.
+        /// Whether a downgrade follows.
         goes_back: bool,
     },
-    /// An operator asks the leader to hand leadership to a member.
+    /// An operator transfers leadership to a member.
     MoveLeader {
-        /// Which.
+        /// The target of the transfer.
         member: usize,
     },
-    /// An operator says that a member is reached at another peer URL.
+    /// An operator changes a member's peer URL.
     MoveMember {
-        /// Which.
+        /// The affected member.
         member: usize,
     },
-    /// A bit of a member's memory changes: of a value that another has superseded. Nothing where clients compact, which would look
-    /// at it in passing. The member is no client's until all is healed.
+    /// A bit flips in a superseded value in a member's memory. Clients avoid the member until the cluster is
+    /// healed. Ignored if clients compact, because compaction would read the value.
     DamageMemory {
-        /// Whose.
+        /// The affected member.
         member: usize,
-        /// Which, in millionths of what there is.
+        /// The position, in millionths of the eligible values.
         at_per_million: u32,
     },
-    /// A cutover pauses the clients, and is aborted. Where one is doing so already, nothing.
+    /// A cutover pauses the clients and is then aborted. Ignored if one is in progress.
     CloseGate {
         /// The phase is `Shadow` instead of `Closed`.
         is_shadow: bool,
-        /// For so long.
+        /// How long the gate stays closed.
         for_ms: u64,
     },
-    /// An operator saves a member's state as a file. Once all has been checked, a new cluster is founded from the last one.
+    /// An operator saves a backup of a member. After all checks, a new cluster is restored from the last
+    /// backup.
     BackUp {
-        /// Whose.
+        /// The member to back up.
         member: usize,
     },
 }
@@ -318,9 +322,9 @@ pub enum Fault {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedFault {
-    /// From the start.
+    /// The time since the start of the run.
     pub at_ms: u64,
-    /// What happens.
+    /// The fault to inject.
     pub fault: Fault,
 }
 

@@ -1,26 +1,26 @@
-//! The liveness phase, which follows the faults: a quorum, chosen at random, is up and connected, and the rest is down
-//! or behind links that carry nothing. All clients must be served by that quorum. Case files and the stream of chance
-//! have an older name for it, `aftermath`.
+//! The liveness phase, which follows the faults. A random quorum is up and connected, and must serve all
+//! clients while the other members are down or partitioned. Case files and the random stream call it
+//! `aftermath`.
 
 use super::draw::{Targets, shape};
 use crate::network::Link;
 use crate::random::Seed;
 use serde::{Deserialize, Serialize};
 
-/// Nothing, where `rest` is empty.
+/// The failures that persist during the liveness phase. There are none if `rest` is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Liveness {
     /// The members outside the quorum.
     pub rest: Vec<usize>,
-    /// Those of them that are down.
+    /// The members of `rest` that are down.
     pub down: Vec<usize>,
-    /// Links of theirs that carry nothing.
+    /// The cut links, each of which involves a member of `rest`.
     pub cut: Vec<Link>,
 }
 
 impl Liveness {
-    /// In half of all runs nothing is left failed.
+    /// Draws the failures. Half of all runs have none.
     pub(super) fn draw(seed: Seed, targets: &Targets) -> Liveness {
         let mut stream = seed.stream("plan/aftermath");
         if targets.fragile.is_empty() || stream.happens(500_000) {

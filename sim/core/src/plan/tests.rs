@@ -6,7 +6,7 @@ fn rates(each: u64) -> Rates {
 }
 
 #[test]
-fn a_fault_stays_what_it_was_when_others_go() {
+fn removing_class_leaves_other_faults_unchanged() {
     let full = Plan::draw(Seed(5), 3, &rates(4));
     let mut without = rates(4);
     without.0.remove(&FaultClass::Cuts);
@@ -18,7 +18,7 @@ fn a_fault_stays_what_it_was_when_others_go() {
 }
 
 #[test]
-fn every_plan_can_be_run_and_is_the_same_after_a_file() {
+fn drawn_plans_are_valid_and_round_trip() {
     for (seed, members) in (0..200).flat_map(|seed| [1, 3, 5].map(|members| (seed, members))) {
         let plan = Plan::draw(Seed(seed), members, &rates(6));
         assert_eq!(plan.check(members), Ok(()), "seed {seed}, {members} members");
@@ -39,7 +39,7 @@ fn every_class_is_drawn() {
 }
 
 #[test]
-fn a_swizzle_frees_links_in_another_order() {
+fn swizzle_unclogs_links_in_different_order() {
     let mut rates = Rates::default();
     rates.0.insert(FaultClass::Swizzles, 50);
     let is_turned = |planned: &PlannedFault| {
@@ -51,7 +51,7 @@ fn a_swizzle_frees_links_in_another_order() {
 }
 
 #[test]
-fn a_fault_that_does_not_exist_or_has_another_field_is_refused() {
+fn unknown_fault_or_field_is_rejected() {
     let read = |text: &str| serde_json::from_str::<Fault>(text).map_err(|error| error.to_string());
     assert_eq!(read(r#"{"kill":{"member":1,"down_ms":5}}"#), Ok(Fault::Kill { member: 1, down_ms: 5 }));
     let unknown = read(r#"{"meteor":{"member":1}}"#).unwrap_err();
@@ -61,7 +61,7 @@ fn a_fault_that_does_not_exist_or_has_another_field_is_refused() {
 }
 
 #[test]
-fn a_plan_that_cannot_be_run_says_why() {
+fn invalid_plan_reports_reason() {
     let fault = |fault| PlannedFault { at_ms: 0, fault };
     let plan = |faults| Plan { faults, ends_ms: 1, liveness: Liveness::default() };
     let kill = plan(vec![fault(Fault::Kill { member: 3, down_ms: 1 })]);
@@ -79,7 +79,7 @@ fn a_plan_that_cannot_be_run_says_why() {
 }
 
 #[test]
-fn some_plans_hit_one_member_again_and_again() {
+fn some_plans_concentrate_on_one_member() {
     let rates = Rates([(FaultClass::Kills, 20)].into());
     let is_concentrated = |seed: &u64| {
         let faults = Plan::draw(Seed(*seed), 5, &rates).faults;

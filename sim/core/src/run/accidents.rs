@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Scenario<'a> {
     stream: Stream,
     pub(super) members: usize,
-    /// Of the run that this phase ends.
+    /// The settings of the run that this phase belongs to.
     features: &'a Swarm,
     trace: &'a Trace,
     handles: &'a RunHandles,
@@ -53,7 +53,7 @@ impl Run {
         self.must_succeed(place, Request::Put(put(&key, Bytes::new()))).await.map(drop)
     }
 
-    /// `place` is restarted whenever it exits, and once in any case.
+    /// Checks that `place` never serves a read. It is restarted whenever it exits, and at least once.
     async fn never_serves(&self, place: usize) -> Result<(), String> {
         for _ in 0..2 {
             let until = simulated_now() + OBSERVED;

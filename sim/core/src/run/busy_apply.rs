@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 125_000;
 const KEYS: u64 = 8;
-/// Above the minimum TTL of every run.
+/// Exceeds the minimum TTL of every run.
 const TTL_SECS: i64 = 4;
 const TTL: Duration = Duration::from_secs(TTL_SECS.unsigned_abs());
 /// With one key per slice, the revoke takes more than twice the TTL.
@@ -75,7 +75,7 @@ async fn large_lease(leader: &MemberHandle) -> Option<LeaseId> {
     Some(lease)
 }
 
-/// Renews after a third of the TTL, and at once after an error, until the revoke has been applied.
+/// Renews every third of the TTL, and immediately after an error, until the revoke has been applied.
 async fn renew(leader: &MemberHandle, lease: LeaseId) -> Result<(), String> {
     let began = simulated_now();
     let mut pause = TTL / 3;

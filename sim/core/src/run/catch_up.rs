@@ -1,5 +1,5 @@
-//! A member that was away catches up from the WAL, even if the others restarted and wrote checkpoints meanwhile, or the
-//! leader's reads hang.
+//! Checks that a member catches up from the WAL after an absence, even if the others restarted and wrote
+//! checkpoints meanwhile, or the leader's reads hang.
 
 use super::Run;
 use super::lasting_fault::HUNG;

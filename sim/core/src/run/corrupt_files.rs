@@ -13,18 +13,18 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 450_000;
 /// About the number of disk operations in a start that repairs its WAL.
 const OPERATIONS_MAX: u64 = 150;
-/// Rounded up.
+/// The number of marked values in a page, rounded up.
 const VALUES_PER_PAGE: usize = 7;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scenario {
-    /// Anywhere, which may destroy the vote or the last entries.
+    /// One member's WAL is corrupt at any position, which may destroy its vote or its last entries.
     OneWal,
     NewestSegment,
-    /// A different entry on each member.
+    /// Each member's WAL has a different corrupt entry.
     AllWals,
     AllIndexes,
-    /// The index or the manifest of all members but one, and perhaps their WALs.
+    /// The index or the manifest is corrupt on all members but one, and sometimes their WALs too.
     MostStates,
 }
 
@@ -53,7 +53,8 @@ impl Run {
             self.scrubs_replace_files(&mut stream).await?;
         }
         (0..size).for_each(|place| _ = self.cluster.abort(place));
-        // An unreadable byte takes its whole page, which must not hold the entry that the only other data member loses.
+        // An unreadable byte makes its whole page unreadable, and that page must not hold the entry that the
+        // only other data member loses.
         let spacing = if self.cluster.data_members() == 2 { VALUES_PER_PAGE } else { 1 };
         let own_value = |place| value(place * spacing);
         for place in 0..size {
@@ -97,7 +98,8 @@ impl Run {
         }
     }
 
-    /// Running members need no peer, so the same file may be corrupt on all of them.
+    /// Checks that scrubs replace corrupt files. A running member needs no peer for that, so the same file
+    /// may be corrupt on all of them.
     async fn scrubs_replace_files(&self, stream: &mut Stream) -> Result<(), String> {
         // A scrub may still wait for a read that hung in an earlier phase.
         (0..self.cluster.size()).for_each(|place| self.restart(place));

@@ -18,14 +18,14 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 150_000;
 const ROT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const KEYS: usize = 6;
-/// Enough to fill any write buffer of a run with a small budget.
+/// Enough to fill the write buffer of any run with a small budget.
 const FILLER_VALUES: usize = 12;
 
 pub(super) fn key(number: usize) -> Bytes {
     format!("corruption/{number}").into()
 }
 
-/// It starts with a marker that occurs nowhere else.
+/// Returns a value that starts with a unique marker.
 pub(super) fn value(number: usize) -> Bytes {
     format!("<value {number}>{}", "v".repeat(600)).into()
 }

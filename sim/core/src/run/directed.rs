@@ -26,7 +26,8 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// `scenario` gets the leader and a follower. Afterwards all three members must agree, and have the first marked value.
+/// Runs `scenario` with the leader and a follower. Afterwards, all three members must agree and have the
+/// first marked value.
 fn check<P, F>(
     probe: fn() -> P,
     configure: fn(&mut Swarm),
@@ -69,7 +70,7 @@ fn with_short_log(swarm: &mut Swarm) {
     (swarm.small_sizes, swarm.knobs.log_bytes_max) = (vec![SizeGroup::CatchUpEntries], 1024);
 }
 
-/// Applying it needs the stored value.
+/// Returns a put that must read the stored value when it is applied.
 fn touch() -> Request {
     Request::Put(PutRequest { value: PutValue::Keep, ..put(&key(0), Bytes::new()) })
 }
@@ -94,13 +95,13 @@ impl Run {
 }
 
 #[test]
-fn a_member_starts_alone_although_its_wal_needs_a_corrupt_value() {
+fn member_starts_alone_although_replay_needs_corrupt_value() {
     check(
         || require_probe("replay_left_to_engine"),
         with_value_files,
         async |run, leader, follower| {
             run.must_succeed(follower, touch()).await?;
-            // These push it out of the part of the log that stays in memory, and cause no checkpoint.
+            // These entries evict the put from the in-memory log without causing a checkpoint.
             let delete = DeleteRangeRequest { range: KeyRange::One("absent".into()), prev_kv: false };
             for _ in 0..30 {
                 run.must_succeed(follower, Request::DeleteRange(delete.clone())).await?;
@@ -118,7 +119,7 @@ fn a_member_starts_alone_although_its_wal_needs_a_corrupt_value() {
 }
 
 #[test]
-fn a_member_fetches_the_state_if_its_peers_have_compacted_a_value_that_it_needs() {
+fn member_fetches_state_if_peers_compacted_needed_value() {
     check(
         || require_probe("state_requested_for_compacted_value"),
         with_value_files,
@@ -135,7 +136,7 @@ fn a_member_fetches_the_state_if_its_peers_have_compacted_a_value_that_it_needs(
 }
 
 #[test]
-fn a_leader_does_not_send_corrupt_memory_in_a_snapshot() {
+fn leader_does_not_send_corrupt_memory_in_snapshot() {
     check(
         || require_probe("memory_corruption_found_sending_snapshot"),
         with_short_log,
@@ -158,7 +159,7 @@ fn a_leader_does_not_send_corrupt_memory_in_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_replaces_a_state_that_is_being_compacted() {
+fn snapshot_is_installed_during_compaction() {
     let slow_compaction = |swarm: &mut Swarm| {
         with_short_log(swarm);
         (swarm.knobs.compaction_slice_keys, swarm.busy_turn_us) = (1, 20_000);
@@ -178,7 +179,7 @@ fn a_snapshot_replaces_a_state_that_is_being_compacted() {
 }
 
 #[test]
-fn a_member_that_returns_before_its_removal_cancels_its_replacement() {
+fn returning_member_cancels_its_replacement() {
     check(
         || require_probe("replacement_cancelled"),
         |_| (),
@@ -211,7 +212,7 @@ fn a_member_that_returns_before_its_removal_cancels_its_replacement() {
 }
 
 #[test]
-fn a_member_without_memory_for_two_indexes_catches_up_despite_crashes() {
+fn member_without_memory_for_two_indexes_catches_up_despite_crashes() {
     for variant in 0..8 {
         check(
             || require_probe("restart_for_second_index"),

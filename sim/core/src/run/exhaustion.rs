@@ -25,10 +25,10 @@ const FREE_BYTES: [u64; 3] = [300 * 1024, 360 * 1024, 500 * 1024];
 const PUT_BYTES: usize = 600;
 /// At least twice as many as the index holds.
 const LARGE_KEYS_MAX: usize = 2000;
-/// Twice as many as a disk holds once it has freed a WAL segment of the earlier phases, which can take 1 MiB.
+/// Twice as many as a disk holds after it has freed a WAL segment of the earlier phases, which can be 1 MiB.
 const LARGE_VALUES_MAX: usize = 5000;
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
-/// The pause of an operator, or of a client, before it repeats a request.
+/// The delay before an operator or a client retries a request.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl Run {
@@ -54,7 +54,7 @@ impl Run {
             self.restart(stream.index(size));
         }
         let _stalled = if stream.happens(500_000) { self.stalled_watch(place, first_revision) } else { None };
-        // A WAL that the last put has just filled shows only when the deletes do not fit.
+        // If the last put has just filled a WAL, that becomes visible only when the deletes do not fit.
         let rescue = async {
             loop {
                 self.rescue_stuck_members(&mut rescued).await?;
@@ -76,7 +76,7 @@ impl Run {
         Ok(true)
     }
 
-    /// Also deletes all keys.
+    /// Restarts all members with `SIZES`, and deletes all keys.
     pub(super) async fn restart_with_small_sizes(&self) -> Result<(), String> {
         for tunable in [Tunable::WriteBufferBytes, Tunable::StorageChunkBytes, Tunable::SmallFilesMax] {
             retune(tunable, None);
@@ -84,7 +84,7 @@ impl Run {
         self.cluster.set_sizes(SIZES);
         (0..self.cluster.size()).for_each(|place| self.restart(place));
         self.make_steady().await?;
-        // What the earlier phases left would have its own proportions.
+        // Data left by the earlier phases would distort the proportions.
         self.apply_remedy(0).await
     }
 
@@ -112,7 +112,7 @@ impl Run {
     async fn rescue_stuck_members(&self, rescued: &mut BTreeSet<usize>) -> Result<(), String> {
         let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
         sleep(CATCH_UP_TIME).await;
-        // One that has restarted in this state may never open its client port.
+        // A member that has restarted in this state may never open its client port.
         let is_stuck = |place: &usize| {
             self.cluster.machine(*place).has_failed()
                 && self.cluster.member(*place).is_some_and(|member| member.status().applied < newest)
@@ -126,7 +126,7 @@ impl Run {
         Ok(())
     }
 
-    /// A watcher of the history whose client never reads.
+    /// Opens a watcher at a past revision whose client never reads.
     fn stalled_watch(&self, place: usize, start_revision: i64) -> Option<WatchStream> {
         let stream = self.cluster.handle(place)?.open_watch(false);
         let (progress_notify, no_put, no_delete, prev_kv, fragment) = Default::default();
@@ -154,7 +154,7 @@ impl Run {
         Ok(())
     }
 
-    /// Repeats a request for the time of a recovery.
+    /// Retries a request until it succeeds, for at most the recovery time.
     pub(super) async fn must_succeed(&self, place: usize, request: Request) -> Result<Reply, String> {
         let deadline = simulated_now() + self.recovery();
         loop {

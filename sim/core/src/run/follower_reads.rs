@@ -1,4 +1,5 @@
-//! A last phase: a follower reads from a leader that does not know the newest write. It may fail, but must not return old data.
+//! A last phase: a follower reads through a leader that is unaware of the latest write. The read may fail,
+//! but must not return stale data.
 
 use super::Run;
 use crate::check::Promise;
@@ -30,7 +31,7 @@ impl Run {
             )
         };
         let written = if cluster.size() >= 5 {
-            // The leader and one follower are cut off, and their clocks keep them from noticing.
+            // Partition the leader and one follower, and stall their clocks so that they do not notice.
             let minority = [leader, after(1)];
             minority
                 .iter()

@@ -1,5 +1,5 @@
-//! What members hold once all clients have gone: a request that is not forgotten, or a file that nobody removes, breaks no other
-//! promise, and fills the memory or the disk of a member that runs for months.
+//! Checks for leaks after all clients have disconnected. A leaked request or file violates no other
+//! invariant, but fills the memory or disk of a long-running member.
 
 use super::Run;
 use super::settle::CHECK_EVERY;
@@ -9,11 +9,12 @@ use crate::cluster::SNAPSHOTS;
 use madsim::time::sleep;
 use std::path::Path;
 
-/// The newest, the one before in case that it is damaged, and one that was being written when a newer one was received.
+/// The latest snapshot, its predecessor as a fallback, and one that was being written when a newer one
+/// arrived.
 const SNAPSHOTS_MAX: usize = 3;
 
 impl Run {
-    /// Within the time of recovery members give back what they hold for clients, and what snapshots have made superfluous.
+    /// Checks that members release their clients' resources and obsolete files within the recovery time.
     pub(super) async fn all_is_given_back(&self) -> Result<(), String> {
         let deadline = simulated_now() + self.recovery();
         for place in self.cluster.living() {
@@ -31,7 +32,8 @@ impl Run {
         let Some(member) = self.cluster.handle(place) else { return Some("nothing: it is down".to_owned()) };
         let (measured, _) = member.measurements().await?;
         let names = self.cluster.machine(place).names(Path::new(SNAPSHOTS));
-        // An unfinished one stays until another comes: its sender may go on.
+        // Do not count a partial snapshot, which is kept until the next transfer because its sender may
+        // resume.
         let snapshots = names.iter().filter(|name| name.ends_with(".snap")).count();
         let mut unnamed = self.cluster.machine(place).unnamed_files(Path::new(SNAPSHOTS));
         // A rewritten file is in use before a manifest names it, and a new manifest needs a new entry.

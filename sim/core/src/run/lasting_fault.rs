@@ -22,7 +22,7 @@ use madsim::time::sleep;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 250_000;
-/// Of the other runs. This makes `WrongMtu` as frequent as each other fault.
+/// The share of the remaining runs that get `WrongMtu`, which makes it as frequent as each other fault.
 const WRONG_MTU_PER_MILLION: u32 = 22_000;
 const NEVER: Duration = Duration::MAX;
 /// Longer than any run.
@@ -33,7 +33,7 @@ const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 const THINK_TIME: Duration = Duration::from_millis(150);
 /// Disk operations, clock stalls and frames of the earlier phases end within this.
 const QUIET: Duration = Duration::from_secs(6);
-/// In entries: more than the clients write during a handover.
+/// More entries than the clients write during a handover.
 const APPLY_LAG_MAX: u64 = 30;
 /// More than the clients write during a handover.
 const LARGE_LOG_BYTES: usize = 1024 * 1024;
@@ -70,7 +70,7 @@ enum Lasting {
 }
 
 impl Lasting {
-    /// Except `WrongMtu`, which has its own stream, so that the saved cases keep their faults.
+    /// All faults except `WrongMtu`, which has its own stream so that the saved cases keep their faults.
     const ALL: [Lasting; 15] = [
         Lasting::HungWal,
         Lasting::HungCheckpoints,
@@ -110,7 +110,8 @@ impl Run {
             let memory_budget_bytes = self.swarm.memory_budget_bytes().unwrap_or(u64::MAX);
             self.cluster.set_sizes(Sizes { memory_budget_bytes, wal_segment_bytes: EQUAL_SEGMENT_BYTES });
         }
-        // A member that handed over during the earlier faults would still be resting.
+        // Restart all members, because one that handed over leadership during the earlier faults would still
+        // be in its cooldown.
         for place in 0..size {
             self.cluster.abort(place);
             self.cluster.start(place);
@@ -199,7 +200,7 @@ impl Run {
         if fault == Lasting::EquallySlowDisks {
             self.cluster.abort(leader);
             if self.swarm.has_witness() {
-                // Syncs that end far apart may have left it with the only copy.
+                // If the syncs finished far apart, the old leader may have the only copy of an entry.
                 self.cluster.start(leader);
             }
             let missing =
@@ -233,12 +234,12 @@ impl Run {
             && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }
 
-    /// The time that is not measured, the longest outage after it, and the most elections.
+    /// Returns the grace period, the longest allowed outage after it, and the maximum number of elections.
     fn bounds(&self, fault: Lasting, broken: usize) -> (Duration, Duration, u64) {
         let timeout = self.swarm.knobs.election_timeout();
         let count = u32::try_from(broken).expect("a few members");
         let handover = (timeout / 2).max(Duration::from_millis(600)) + NORMAL_LATENCY * 2;
-        // raft-rs bounds by this the entries that a leader has proposed and not yet applied.
+        // raft-rs uses this to limit the entries that a leader has proposed but not yet applied.
         let has_room = |knobs: Knobs| knobs.log_bytes_max.max(knobs.entry_bytes_max) >= LARGE_LOG_BYTES;
         let has_room = (0..self.cluster.size()).all(|place| has_room(self.swarm.knobs_of(place)));
         match fault {
@@ -249,7 +250,7 @@ impl Run {
                 (Duration::ZERO, Duration::ZERO, u64::from(count))
             }
             Lasting::SlowWal => (Duration::from_secs(5), Duration::ZERO, u64::from(count)),
-            // A member whose fault has not shown yet may be chosen, and has to hand over again.
+            // A member whose fault is still latent may become the leader, and must then hand over again.
             Lasting::HungWal
             | Lasting::HungCheckpoints
             | Lasting::HungValueReads
@@ -264,12 +265,13 @@ impl Run {
         }
     }
 
-    /// From a lost ping to a closed link: that ping times out, and so does one on a new connection.
+    /// The time from a lost ping to a closed link: that ping times out, and so does one on a new connection.
     fn ping_timeouts(&self) -> Duration {
         (Duration::from_secs(1) + self.swarm.knobs.election_timeout()) * 2
     }
 
-    /// A data member with slow links is waited for while it keeps up, because the alternative is one copy fewer.
+    /// Like `bounds`, with a witness. The leader waits for a data member with slow links while it keeps up,
+    /// because the alternative is one copy fewer.
     fn bounds_with_witness(&self, fault: Lasting, broken: &[usize]) -> (Duration, Duration, u64) {
         let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
         let broken_data_members = broken.iter().filter(|place| **place < self.cluster.data_members()).count();
@@ -289,7 +291,8 @@ impl Run {
         (grace, outage_max, elections_max)
     }
 
-    /// Returns the leader and its term.
+    /// Removes the variance of the network and the disks, and waits for convergence. Returns the leader and
+    /// its term.
     pub(super) async fn make_steady(&self) -> Result<(usize, u64), String> {
         self.cluster.network().set_profile(baseline::steady_network());
         for place in 0..self.cluster.size() {
@@ -362,13 +365,14 @@ impl Run {
         }
     }
 
-    /// Sends requests to a member until `until`. Returns the total time after `from` of those that were slow or failed.
+    /// Sends requests to a member until `until`. Returns the total time after `from` spent in slow or failed
+    /// requests.
     pub(super) async fn outage(&self, place: usize, from: Duration, until: Duration) -> Duration {
         let key = Bytes::from(format!("lasting/{place}"));
         let mut outage = Duration::ZERO;
         while simulated_now() < until {
             let write = put(&key, Bytes::from(vec![b'v'; 600]));
-            // Applying it reads the stored value.
+            // Applying this put reads the stored value.
             let touch = PutRequest { value: PutValue::Keep, ..write.clone() };
             let read = RangeRequest::of(KeyRange::One(key.clone()));
             for request in [Request::Put(write), Request::Range(read), Request::Put(touch)] {
@@ -390,7 +394,7 @@ impl Run {
     }
 }
 
-/// The measured writes are small enough to pass a wrong MTU.
+/// Writes a value that fills a packet, because the measured writes are small enough to pass a wrong MTU.
 async fn write_full_packet(cluster: Cluster) {
     if let Some(leader) = cluster.leader().and_then(|(place, _)| cluster.handle(place)) {
         drop(leader.request(Request::Put(put(&"large".into(), vec![b'v'; 1500].into())), false).await);

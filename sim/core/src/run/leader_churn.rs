@@ -1,10 +1,10 @@
-//! Leader churn, once the cluster has recovered: each leader is aborted before the TTL of a lease is over. The lease,
-//! which nobody keeps alive, must expire all the same, because its remaining TTL passes from leader to leader.
+//! Leader churn after the cluster has recovered: each leader is killed before a lease's TTL elapses. The
+//! lease is never renewed and must still expire, because its remaining TTL is passed from leader to leader.
 //!
-//! How fast it expires follows from the engine's promise (`lease::deadlines`): a leader records the remaining TTL after
-//! five election timeouts, or after one and a second. Each leader adds an election timeout, in which nobody could have
-//! renewed the lease. The difference comes off the TTL with every leader that lasts so long, but for the one that
-//! granted the lease.
+//! The bound follows from the engine's guarantee (`lease::deadlines`): a leader checkpoints the remaining TTL
+//! after five election timeouts, or after one timeout plus a second if that is longer. Each new leader adds
+//! an election timeout, during which the lease could not be renewed. Every leader that lasts that long
+//! reduces the TTL by the difference, except the one that granted the lease.
 
 use super::Run;
 use crate::check::Promise;
@@ -13,24 +13,24 @@ use detcd_engine::request::{LeaseGrantRequest, LeaseId, Request, Response};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// So many runs in a million have it: it takes long.
+/// The share of runs that have this phase, which is slow.
 const RUNS_PER_MILLION: u32 = 250_000;
-/// With longer ones it would take too long.
+/// The phase would take too long with larger election timeouts.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(1000);
-/// A recorded time is written and sent within this.
+/// The time allowed to persist and replicate a TTL checkpoint.
 const RECORDS_WITHIN: Duration = Duration::from_secs(1);
-/// No clock stalls for longer.
+/// The maximum duration of a clock stall.
 const STALLS_END_WITHIN: Duration = Duration::from_secs(5);
-/// Between two checks.
+/// The polling interval.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Run {
-    /// A lease outlives single leaders, but not all of them together.
+    /// Checks that a lease expires although no single leader lasts for its TTL.
     pub(super) async fn churn_leaders(&self) -> Result<(), String> {
         let timeout = self.swarm.knobs.election_timeout();
         let others_are_a_quorum = self.cluster.living().len() > self.cluster.size() / 2 + 1;
         let is_drawn = self.swarm.seed.stream("settle/tenures").happens(RUNS_PER_MILLION);
-        // A store that has outgrown its quota grants nothing.
+        // A store that exceeds its quota grants no leases.
         let grants = !self.swarm.load.frees_space;
         if !is_drawn || !grants || !others_are_a_quorum || timeout > ELECTION_TIMEOUT_MAX {
             return Ok(());
@@ -76,7 +76,7 @@ impl Run {
         }
     }
 
-    /// Until one member has led for so long.
+    /// Waits until one member has been the leader for `lead_time`, and returns its index.
     async fn lasts(&self, lead_time: Duration) -> Result<usize, String> {
         let gives_up = simulated_now() + lead_time + self.recovery();
         let mut since = None;
@@ -101,7 +101,7 @@ impl Run {
         }
     }
 
-    /// Whether the leader has the lease; as long as none answers, it may.
+    /// Whether the leader has the lease. Returns `true` if no leader responds.
     async fn is_there(&self, lease: LeaseId) -> bool {
         let Some((place, _)) = self.cluster.leader() else { return true };
         let Some(leader) = self.cluster.handle(place) else { return true };

@@ -1,4 +1,5 @@
-//! A last phase: a running member must not be replaced, whether an operator asks for it or a second process with its flags.
+//! A last phase: a running member must not be replaced, at the request of either an operator or a second
+//! process with its flags.
 
 use super::Run;
 use crate::check::Promise;
@@ -34,7 +35,7 @@ impl Run {
                 .broken(format!("an operator's request to replace {target} was accepted")));
         }
 
-        // Now only the call to its address can tell that it runs.
+        // Drop the target's frames, so that only a call to its address shows that it is running.
         for kind in FrameKind::ALL.into_iter().filter(|kind| *kind != FrameKind::Piece) {
             cluster.network().lose(target, cluster.id(leader), kind, 1_000_000, Duration::MAX);
         }

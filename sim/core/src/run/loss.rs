@@ -23,7 +23,7 @@ use server_sim::member::salvage::OnLostEntry;
 const RUNS_PER_MILLION: u32 = 80_000;
 const LOST: usize = 0;
 
-/// Writes `KEYS` if the lost key has this value.
+/// Returns a transaction that writes key number `KEYS` if the lost key has the value `expected`.
 fn compare_and_put(expected: Bytes) -> Request {
     let compare = Compare {
         range: KeyRange::One(key(LOST)),
@@ -37,7 +37,7 @@ fn compare_and_put(expected: Bytes) -> Request {
 }
 
 impl Run {
-    /// `None` if the first member cannot make one.
+    /// Takes a backup of the first member. Returns `None` if that fails.
     async fn backup(&self) -> Option<Vec<u8>> {
         let (mut backup, mut file) = (Backup::begin(self.cluster.handle(0)?).await.ok()?, Vec::new());
         while let Some(message) = backup.next().await.ok()? {

@@ -1,7 +1,7 @@
 //! Lets `--compact-on-pressure` run under the whole workload.
 //!
-//! The checkers need every revision, and must know of every compaction. So members may compact only what the event log has seen, and
-//! the history records that permission as a compaction whose outcome is unknown.
+//! The checkers need every revision and every compaction. Members may therefore compact only revisions that
+//! the event log has seen, and the history records that permission as a compaction with an unknown outcome.
 
 use super::Run;
 use detcd_engine::request::{CompactRequest, Request};
@@ -12,11 +12,11 @@ use std::time::Duration;
 const PERMIT_EVERY: Duration = Duration::from_millis(300);
 
 impl Run {
-    /// Call it before any member takes a turn.
+    /// Configures compaction on pressure and alarm clearing. Must be called before any member takes a turn.
     pub(super) fn start_space_features(&self) {
         retune(Tunable::CompactedRevisionMax, Some(0));
         retune(Tunable::AlarmClearMs, self.swarm.clears_alarms_soon.then_some(500));
-        // Elsewhere the permission would only weaken the checks of compaction.
+        // In other runs, the permission would only weaken the compaction checks.
         if !self.swarm.compacts_on_pressure || !self.swarm.load.frees_space {
             return;
         }

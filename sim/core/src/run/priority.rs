@@ -8,7 +8,8 @@ use crate::random::Stream;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// In election timeouts. With waits of 10, 20 and 40, each other member can hand over twice within it.
+/// The observation period, in election timeouts. With backoffs of 10, 20 and 40, each other member can hand
+/// over twice within it.
 const OBSERVED_TIMEOUTS: u32 = 60;
 
 impl Run {

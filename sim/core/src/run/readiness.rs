@@ -1,4 +1,4 @@
-//! Health must be true: a member that keeps reporting itself ready can commit a put.
+//! Checks that readiness is accurate: a member that keeps reporting itself ready can commit a put.
 
 use super::Run;
 use crate::check::Promise;
@@ -12,11 +12,12 @@ use futures_util::future::try_join_all;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// A fault can show between a check and a put, and a lossy link fails some requests of either kind.
+/// Several rounds are needed, because a fault can surface between a check and a put, and a lossy link fails
+/// some of both.
 const ROUNDS: usize = 6;
 
 impl Run {
-    /// `what` describes the fault.
+    /// Checks that every ready data member can commit a put. `what` describes the fault.
     pub(super) async fn ready_members_commit(&self, what: &str) -> Result<(), String> {
         let check = async |place| {
             let Some(error) = self.fails_while_ready(place).await else { return Ok(()) };

@@ -19,7 +19,7 @@ const RUNS_PER_MILLION: u32 = 150_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Enough for every running member to make its log durable.
 const SETTLE: Duration = Duration::from_secs(2);
-/// About the disk operations before and after a successor is complete.
+/// The approximate number of disk operations before and after the new directory is complete.
 const OPERATIONS_MAX: [u64; 2] = [150, 20];
 
 type Keys = BTreeSet<Vec<u8>>;
@@ -110,7 +110,7 @@ impl Operator {
                 probe!("join_refused_on_a_newer_member");
                 self.is_refused(place, Command::Join.into()).await?;
             }
-            // Any other end of its log may hold entries that were never acknowledged, which the command cannot know.
+            // A log that ends elsewhere may hold unacknowledged entries, which the command cannot recognize.
             let is_forced = !restores
                 && !is_wiped[place]
                 && cluster.recover(place, Command::Check.into()).await != survivor_end;
@@ -214,7 +214,7 @@ impl Operator {
         Ok(())
     }
 
-    /// The command must fail, and write nothing.
+    /// Checks that the command fails and writes nothing.
     async fn is_refused(&self, place: usize, invocation: Invocation<'_>) -> Result<(), String> {
         let machine = self.run.cluster.machine(place);
         let before = machine.files(Path::new("/"));
@@ -271,7 +271,7 @@ impl Operator {
         Ok((revision, keys.into_iter().map(|found| found.key.to_vec()).collect()))
     }
 
-    /// The member is restarted whenever it exits.
+    /// Retries `attempt` for at most the recovery time, and restarts the member whenever it exits.
     async fn eventually<T>(&self, place: usize, attempt: impl AsyncFn() -> Option<T>) -> Result<T, String> {
         let deadline = simulated_now() + self.run.recovery();
         while simulated_now() < deadline {
@@ -300,7 +300,7 @@ mod tests {
         let range = std::env::var("RECOVERY_SEEDS").unwrap_or("56..72".to_owned());
         let (first, end) = range.split_once("..").expect("RECOVERY_SEEDS is FIRST..END");
         for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
-            // A replay shows its events.
+            // Print the events when a single seed is replayed.
             let trace = if end.parse() == Ok(seed + 1) && first.parse() == Ok(seed) {
                 Trace::printing()
             } else {

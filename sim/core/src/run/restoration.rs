@@ -1,5 +1,5 @@
-//! What a backup is for: a new cluster is founded from the last file that an operator saved, and its machines fail as they
-//! begin. It has what was saved, at every revision that can be read, its leases end, and it goes on from there.
+//! Restores a new cluster from the last saved backup, while its machines fail during startup. The cluster
+//! must have the saved data at every readable revision, expire its leases, and accept new writes.
 //!
 //! In some runs the file is restored on one machine only, and the others start empty with the old cluster's flags. One of
 //! those may still have its old volume.
@@ -25,28 +25,29 @@ use detcd_proptests::reference::KeyRange;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Of the revisions that can be read, so many are read at each member.
+/// The number of readable revisions that are sampled at each member.
 const SAMPLES: i64 = 8;
-/// Between two attempts.
+/// The delay between attempts.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A cluster that was founded from a backup.
+/// A cluster that was restored from a backup.
 pub(super) struct Restored {
     run: Run,
-    /// What the first cluster did.
+    /// The history of the original cluster.
     reference: ReferenceHistory,
     /// A machine has kept its old volume.
     has_survivor: bool,
     /// The newest revision in the file.
     saved: i64,
-    /// By how much revisions were moved on.
+    /// The amount by which the revision was bumped.
     bump: u64,
-    /// Leases of the first cluster last so long at most.
+    /// The longest TTL of the original cluster's leases.
     ttl_secs: u64,
 }
 
 impl Run {
-    /// Checks every file that was saved. What the last one becomes; `None` where there is no file.
+    /// Checks every saved backup, and creates a cluster to restore from the last one. Returns `None` if there
+    /// is no backup.
     pub(super) fn restored(&self) -> Result<Option<Restored>, String> {
         let reference = ReferenceHistory::new(self.event_log.revisions())?;
         let mut last = None;
@@ -94,7 +95,7 @@ impl Restored {
         &self.run.cluster
     }
 
-    /// From the founding of its members to a put that all of them have.
+    /// Starts the restored cluster under faults, and checks its data, its leases and a new put.
     pub(super) async fn goes_on(&self) -> Result<(), String> {
         let Run { cluster, swarm, trace, .. } = &self.run;
         madsim::task::spawn(cluster.network().clone().deliver_all());
@@ -127,7 +128,8 @@ impl Restored {
         self.takes_a_put().await
     }
 
-    /// The empty members may wait, refuse or fetch the restored state.
+    /// Checks that no member serves other data than the backup's. The empty members may wait, refuse to start
+    /// or fetch the restored state.
     async fn nobody_serves_other_data(&self) -> Result<(), String> {
         let cluster = &self.run.cluster;
         sleep(self.run.recovery()).await;
@@ -181,7 +183,7 @@ impl Restored {
         Err(Promise::Backups.broken(how))
     }
 
-    /// Its revision follows those that clients of the first cluster know.
+    /// Checks that a put succeeds, with a revision above the bumped revision of the backup.
     async fn takes_a_put(&self) -> Result<(), String> {
         let (key, gives_up) = (Bytes::from_static(b"after"), simulated_now() + self.run.recovery());
         loop {
@@ -189,7 +191,7 @@ impl Restored {
             let request = Request::Put(put(&key, Bytes::from_static(b"restored")));
             match member.request(request, false).await {
                 Ok(reply) if reply.revision > self.saved + self.bump.cast_signed() => return Ok(()),
-                // The file may be of a store that had outgrown its quota.
+                // The backup may be of a store that exceeded its quota.
                 Err(RequestError::NoSpace) if self.run.swarm.load.frees_space => return Ok(()),
                 Err(_) if simulated_now() < gives_up => sleep(RETRY).await,
                 answer => return Err(Promise::Backups.broken(format!("a put was answered {answer:?}"))),

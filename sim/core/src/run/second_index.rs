@@ -11,16 +11,16 @@ use detcd_engine::simulation::{Tunable, retune};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Together about half of what the index may hold.
+/// These keys take about half of the index's memory limit.
 const KEYS: usize = 40;
 const KEY_BYTES: usize = 4000;
-/// Together several WAL segments.
+/// These values fill several WAL segments.
 const MISSED_VALUES: usize = 40;
 const VALUE_BYTES: usize = 8000;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 const WRITES_FOR: Duration = Duration::from_secs(2);
 const CRASH_AFTER: Duration = Duration::from_millis(20);
-/// Its return and a crash, each followed by a planned restart.
+/// One start for the member's return and one after a crash, each followed by a planned restart.
 const STARTS_MAX: u32 = 4;
 
 impl Run {

@@ -1,5 +1,5 @@
-//! From the end of the faults to a cluster at rest: every client is served, every lease that nobody keeps alive
-//! expires, all members apply the same index, and every watcher receives everything.
+//! Waits for the cluster to settle after the faults: every client is served, every unrenewed lease expires,
+//! all members apply the same index, and every watcher receives all its events.
 
 use super::Run;
 use crate::check::reference_history::ReferenceHistory;
@@ -10,30 +10,30 @@ use detcd_engine::request::{Request, Response};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Once the cluster is healed, every client is answered within so many election timeouts and so much besides.
+/// After healing, every client must be served within this many election timeouts plus this duration.
 const RECOVERY: (u32, Duration) = (20, Duration::from_secs(15));
 /// Extra time for a cluster that serves a few commands a second at best, so that most calls with a timeout of 500 ms fail. Either
 /// no member that can lead batches commands, or a minority stays failed and the other disks are slow enough to depose leaders.
 const SLOW_SERVICE: Duration = Duration::from_secs(60);
-/// An entry up to this leaves no room for a second command.
+/// An entry limit up to this size leaves no room for a second command.
 const LONE_ENTRY_BYTES: usize = 256;
-/// A lease ends so much after its TTL at the latest, and some election timeouts: those of a takeover. Every further one
-/// takes as long again, as where a leader with a slow disk is deposed.
+/// A lease may outlive its TTL by this plus the election timeouts of a takeover. Each further takeover, as
+/// when a leader with a slow disk is deposed, allows the same again.
 const LEASE_SLACK: Duration = Duration::from_secs(4);
-/// A watcher that is owed progress after more than this is not waited for.
+/// Progress notifications are checked only on members whose interval is at most this.
 const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;
 /// The smallest snapshot section of any run (`SizeGroup::Snapshots`).
 const PIECE_BYTES: u64 = 1024;
-/// How long a piece and its answer take on their way, in usual delays: some take far longer, and some are lost and sent again.
+/// The round trip of a snapshot piece, in median delays. It allows for long tails and retransmissions.
 const DELAYS_OF_A_PIECE: u64 = 10;
-/// Between two checks.
+/// The polling interval.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Run {
-    /// How long anything may take once the cluster is healed.
+    /// Returns the recovery time: the timeout for any wait after the cluster is healed.
     pub(super) fn recovery(&self) -> Duration {
         let (timeouts, besides) = RECOVERY;
-        // A client may time out at every member that is left failed, twice.
+        // A client may time out twice at every member that is still failed.
         let in_vain = 2 + 2 * u32::try_from(self.swarm.plan.liveness.rest.len()).expect("a few members");
         self.swarm.knobs.election_timeout() * timeouts
             + besides
@@ -54,8 +54,8 @@ impl Run {
         if is_lone || is_deposed { SLOW_SERVICE } else { Duration::ZERO }
     }
 
-    /// How long two snapshots of the state take to a member with the slowest disk, one after the other: the first may be
-    /// outdated when it has arrived.
+    /// Returns the time to send two consecutive snapshots to a member with the slowest disk. The first may be
+    /// outdated when it arrives.
     fn two_snapshots(&self) -> Duration {
         let handles = self.cluster.living().into_iter().filter_map(|place| self.cluster.handle(place));
         let bytes = handles.map(|handle| handle.status().state_bytes).max().unwrap_or(0);
@@ -70,8 +70,8 @@ impl Run {
         self.all_are_upgraded().await
     }
 
-    /// Every replacement of a member that was begun comes to its end. A learner may have to wait for clients to be quiet
-    /// before it is near the end of the log, and for the learner before it: each has the time of a recovery.
+    /// Waits for all member replacements to finish. Each gets a full recovery time, because a learner may
+    /// catch up only after the clients are quiet, and may have to wait for the previous learner.
     async fn all_are_replaced(&self) -> Result<(), String> {
         let mut left = self.cluster.replacing();
         while let Some(place) = left.first() {
@@ -86,7 +86,7 @@ impl Run {
         Ok(())
     }
 
-    /// Every change of releases that was begun comes to its end: each member is started twice at most.
+    /// Waits for an upgrade or downgrade to finish. It restarts each member at most twice.
     async fn all_are_upgraded(&self) -> Result<(), String> {
         self.until(Promise::Progress, || {
             let is_done = !self.cluster.is_upgrading();
@@ -96,8 +96,9 @@ impl Run {
         .await
     }
 
-    /// Every client is answered something that it asked for after the faults. Where members have fewer places for
-    /// requests than there are clients, a few that ask seldom may be sent away each time; then that is their answer.
+    /// Waits until every client has a response to a request sent after the faults. If members admit fewer
+    /// requests than there are clients, a few infrequent clients may be rejected every time, which is
+    /// accepted.
     pub(super) async fn all_progress(&self) -> Result<(), String> {
         let whole = self.history.now();
         let clients = self.swarm.load.clients.len();
@@ -115,16 +116,17 @@ impl Run {
         let places =
             (0..self.swarm.members).map(|place| self.swarm.knobs_of(place).pending_requests_max).min();
         let refusal = served.await;
-        // All the others were served, or the places are not taken but lost.
+        // Most other clients must have been served. Otherwise the request slots are leaked, not just
+        // occupied.
         let is_crowded = places < Some(clients)
             && unserved().count() <= clients.div_ceil(4)
             && unserved().all(|client| self.history.was_sent_away(client, whole));
         if is_crowded { Ok(()) } else { refusal }
     }
 
-    /// Clients send no new requests; leases, members and watchers become quiet.
+    /// Waits for leases, members and watchers to settle, after clients have stopped sending requests.
     pub(super) async fn settle(&self) -> Result<(), String> {
-        // A command whose client has left may still be on its way to the leader, which then has to take it in.
+        // A command whose client has left may still be in flight to the leader, which must then process it.
         let on_its_way = self.cluster.network().last_arrival().saturating_sub(simulated_now());
         sleep(on_its_way + self.swarm.knobs.election_timeout()).await;
         self.until(Promise::Converges, || self.diverging()).await?;
@@ -161,7 +163,7 @@ impl Run {
         places.find(|place| !is_voter(place)).map(|place| format!("member {place} has not become a voter"))
     }
 
-    /// Waits until nothing is missing, for the time of recovery at most.
+    /// Polls until `missing` returns `None`. Reports a violation of `promise` after the recovery time.
     pub(super) async fn until(
         &self,
         promise: Promise,
@@ -178,8 +180,8 @@ impl Run {
         Ok(())
     }
 
-    /// All members have applied all that any has, and no log has more: entries that a failed leader left
-    /// uncommitted may be committed by the next one at any moment.
+    /// Describes how the members differ, or returns `None` if all have applied the highest index and no log
+    /// is longer. A new leader may commit a failed leader's uncommitted entries at any time.
     pub(super) fn diverging(&self) -> Option<String> {
         let newest = self.cluster.agreement().newest();
         let living: Vec<usize> =
@@ -198,16 +200,16 @@ impl Run {
         })
     }
 
-    /// The longest that a client asked for; 0 where there is no lease.
+    /// Returns the longest TTL that a client has requested, or 0 if there was no grant.
     pub(super) fn longest_ttl_secs(&self) -> u64 {
         self.history.operations().iter().fold(0, |most, operation| match operation.request {
-            // The member raises what is less than one and a half election timeouts.
+            // The member raises a TTL that is below 1.5 election timeouts.
             Request::LeaseGrant(grant) => most.max(grant.ttl_secs.unsigned_abs()),
             _ => most,
         })
     }
 
-    /// No client keeps a lease alive any more.
+    /// Checks that all leases expire in time, once no client renews them.
     pub(super) async fn leases_end(&self, ttl_secs: u64) -> Result<(), String> {
         if ttl_secs == 0 {
             return Ok(());
@@ -240,7 +242,7 @@ impl Run {
         }
     }
 
-    /// Every watcher, the event log's too, has received everything.
+    /// Describes an event log reader that is behind the current revision, if there is one.
     fn unreceived(&self) -> Option<String> {
         let living = self.cluster.living();
         let head = self.cluster.handle(living[0])?.status().revision;

@@ -1,6 +1,6 @@
 //! The only waiver of progress: the faults of a run, which are drawn independently, may add up to more than a cluster survives.
 //!
-//! It judges what the faults have left, and not whether the members claim to be healthy.
+//! The decision is based on the damage that the faults have done, not on the health that members report.
 
 use super::Run;
 use crate::check::Promise;
@@ -11,17 +11,19 @@ use detcd_engine::probe;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// An excess that lasts longer than a start waits for a repair ends a wait early. Stalled clients would cost most of a run's time.
+/// A wait ends early if an excess lasts this long, which is longer than a starting member waits for a repair.
+/// Stalled clients would otherwise take most of a run's time.
 const LASTING_SECS: u32 = 20;
 
-/// What the faults have left of one machine.
+/// The state of one machine after the faults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Remains {
-    /// It may run, and reach the others that may.
+    /// The machine can run and can reach the other available machines.
     is_available: bool,
-    /// The member whose files it has in full: the cluster knows that directory, and it needs no repair in order to start.
+    /// The member whose complete files it has: the cluster recognizes the directory, and it needs no repair
+    /// to start.
     holds: Option<MemberId>,
-    /// It is empty, and its member has never started.
+    /// The member that is registered on this empty machine and has never started.
     awaits: Option<MemberId>,
     /// Some of its values are corrupt.
     is_damaged: bool,
@@ -44,7 +46,8 @@ pub(super) enum Excess {
     OperatorBlocked,
 }
 
-/// `memberships` are those that the machines go by. `is_operating`: only an operator's work is outstanding.
+/// Returns why progress is impossible, if it is. `memberships` are those that the machines may be using.
+/// `is_operating` means that only an operator's change is outstanding.
 fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -> Option<Excess> {
     let available = || machines.iter().filter(|machine| machine.is_available);
     // A strict bootstrap waits for every machine, and one that applies for a new ID does not respond.
@@ -113,7 +116,7 @@ impl Run {
         let all = self.cluster.agreement().membership();
         let remains = |place| self.remains(place, all.newest(), failed.contains(&place));
         let machines = Vec::from_iter((0..self.cluster.size()).map(remains));
-        // The newest membership may be known only to a member that is gone.
+        // The latest membership may be known only to a lost member.
         let known = machines.iter().filter(|machine| machine.is_available && machine.holds.is_some());
         let applied = known.map(|machine| machine.applied).max().unwrap_or(0);
         // With a witness, a member commits its own removal only together with another data member (I25).
@@ -160,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_waived_only_beyond_what_the_manual_promises() {
+    fn progress_is_waived_only_beyond_documented_tolerance() {
         let ids = [MemberId(1), MemberId(2), MemberId(3), MemberId(3).to_witness()];
         let sound = |place: usize, index| {
             let (holds, log) = (Some(ids[place]), (1, index));

@@ -1,5 +1,6 @@
-//! The end of a run in which a loss was undetectable. Its history may have forked, but once all members can reach each other,
-//! at most one side serves, and a member that has met the other side says so.
+//! The end of a run in which a loss was undetectable. Its history may have forked, but once all members can
+//! reach each other, at most one side serves, and a member that has contacted the other side reports the
+//! conflict.
 
 use super::Run;
 use crate::check::Promise;
@@ -15,7 +16,7 @@ use madsim::time::{sleep, timeout};
 use std::path::Path;
 use std::time::Duration;
 
-/// Longer than the outage that a forgetful member needs for its election.
+/// Longer than the outage that a member with lost entries needs to get elected.
 const APART: Duration = Duration::from_secs(6);
 const WRITES_BEFORE_RETURN: usize = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,7 +70,8 @@ impl Run {
         }
     }
 
-    /// A member that cannot follow its leader must leave it and say why, instead of staying behind in silence.
+    /// Checks that a member that cannot follow its leader leaves it and reports why, instead of lagging
+    /// silently.
     async fn followers_keep_up(&self) -> Result<(), String> {
         let members = || {
             (0..self.cluster.data_members()).filter_map(|place| Some((place, self.cluster.member(place)?)))
@@ -78,7 +80,7 @@ impl Run {
         else {
             return Ok(());
         };
-        // A leader that has lost a value cannot bring anybody up to date.
+        // A leader that has lost a value cannot bring a follower up to date.
         let lagging = || {
             let mut statuses = members().map(|(place, member)| (place, member.status()));
             let found = statuses
@@ -108,7 +110,7 @@ impl Run {
         }
     }
 
-    /// Returns its revision.
+    /// Writes a unique key, and returns its revision if the write succeeds.
     pub(super) async fn write_marker(&self, place: usize) -> Option<i64> {
         let key = Bytes::from(format!("history/{place}/{}", self.history.now().order));
         Some(self.try_request(place, Request::Put(put(&key, Bytes::new()))).await?.revision)

@@ -12,7 +12,7 @@ struct Users {
     is_enabled: bool,
     revision: u64,
     roles_by_user: BTreeMap<String, BTreeSet<String>>,
-    /// As text, which has an order.
+    /// Permissions are formatted as text so that they can be sorted.
     permissions_by_role: BTreeMap<String, BTreeSet<String>>,
 }
 

@@ -1,4 +1,4 @@
-//! What is checked once a run is over.
+//! The checks at the end of a run.
 
 use super::Run;
 use crate::check::alarms::Alarms;
@@ -14,11 +14,11 @@ use server_sim::handle::MemberHandle;
 use server_sim::{grpc, pb};
 use std::time::Duration;
 
-/// Of the revisions that are still readable, so many are read back at each member.
+/// The number of readable revisions that are read back from each member.
 const SAMPLES: i64 = 8;
 
 impl Run {
-    /// Whether every promise was kept.
+    /// Runs all final checks.
     pub(super) async fn verdict(&self) -> Result<(), String> {
         let reference = ReferenceHistory::new(self.event_log.revisions())?;
         for member in self.cluster.living() {
@@ -28,7 +28,7 @@ impl Run {
         self.check_history(&self.history, &reference)
     }
 
-    /// The verdict on a run that cannot come to rest, up to the last revision that the event log has.
+    /// Checks a run that cannot settle, up to the last revision in the event log.
     pub(super) fn verdict_so_far(&self) -> Result<(), String> {
         let (head, mut revisions) = (self.event_log.head(), self.event_log.revisions());
         revisions.retain(|revision, _| *revision <= head);
@@ -61,7 +61,7 @@ impl Run {
         fencing::check(&history.claims(), reference)
     }
 
-    /// Compares a member's store with the event log, at its newest revision and at some before.
+    /// Compares a member's store with the event log, at its latest revision and at some earlier ones.
     async fn reads_back(&self, member: usize, reference: &ReferenceHistory) -> Result<(), String> {
         let status = self.cluster.handle(member).expect("it has settled").status();
         let (first, last) = (status.compacted_revision.max(1), status.revision);
@@ -80,14 +80,14 @@ impl Run {
         Ok(())
     }
 
-    /// Everything that a member has at a revision; 0 is the newest.
+    /// Reads all keys of a member at `revision`, where 0 means the latest.
     pub(super) async fn keys_at(&self, member: usize, revision: i64) -> Result<Vec<KeyValue>, String> {
         let handle = self.cluster.handle(member).expect("it has settled");
         let mut range = RangeRequest::of(everything());
         (range.revision, range.serializable) = (revision, true);
         match handle.request(Request::Range(range), false).await.map(|reply| reply.response) {
             Ok(Response::Range(found)) => Ok(found.kvs.iter().map(key_value).collect()),
-            // That reply is held in memory as a whole. The streamed Range that clients use has no such limit.
+            // This reply must fit in memory. The streamed Range that clients use has no such limit.
             Err(RequestError::RequestTooLarge) => stream_keys(handle, revision).await.map_err(|error| {
                 Promise::Answers.broken(format!("a Range at revision {revision} failed: {error}"))
             }),

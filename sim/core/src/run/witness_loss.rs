@@ -1,5 +1,5 @@
-//! A last phase for a cluster with a witness: the leader is lost for good under load, at the worst moment. Writes must resume,
-//! and every acknowledged one must be there.
+//! A last phase for a cluster with a witness: the leader is permanently lost under load, at the worst moment.
+//! Writes must resume, and no acknowledged write may be lost.
 
 use super::Run;
 use crate::check::Promise;
@@ -19,7 +19,7 @@ const NEVER: Duration = Duration::MAX;
 enum Scenario {
     /// The other data members have missed the last entries, but not for long enough to count as missing.
     Healthy,
-    /// The leader hears nobody, and reaches only the witness.
+    /// The leader receives nothing, and reaches only the witness.
     Deaf,
     /// The only current data member loses power during a sync, and returns.
     PowerLossWhileDegraded,

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Cheap to clone; all clones are the same.
+/// The links between clients and members. Clones share state.
 #[derive(Clone)]
 pub(crate) struct Links(Arc<Inner>);
 
@@ -19,26 +19,26 @@ struct Inner {
     served: Served,
     trace: Trace,
     clients: Vec<NodeHandle>,
-    /// Of the readers of the event log: they are never cut off.
+    /// The machine of the event log's readers, which is never partitioned.
     readers: NodeHandle,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The machine that a member was started on last.
+    /// The node that each member was last started on.
     members: BTreeMap<usize, NodeHandle>,
-    /// Until when, by client and member: to the member, and to the client.
+    /// When each cut ends, by client and member: first towards the member, then towards the client.
     cuts: BTreeMap<(usize, usize), [Duration; 2]>,
-    /// Nothing is cut any more.
+    /// Set by `heal`. No further cuts are made.
     is_whole: bool,
 }
 
 impl Links {
-    /// A machine for each client, and the network between them as it is to be.
+    /// Creates a machine for each client, and configures the network's latency.
     pub(crate) fn new(served: &Served, clients: usize, trace: &Trace) -> Links {
         NetSim::current().update_config(|config| {
-            // Of a range that is not empty.
+            // The range must not be empty.
             config.send_latency = Duration::from_millis(1)..Duration::from_millis(served.delay_ms_max.max(2));
         });
         let machine = |name: String, place: usize| {
@@ -52,7 +52,7 @@ impl Links {
         Links(Arc::new(Inner { served, trace, clients, readers, state: Mutex::default() }))
     }
 
-    /// Where a client runs.
+    /// Returns a client's machine.
     pub(crate) fn client(&self, client: usize) -> &NodeHandle {
         &self.0.clients[client]
     }
@@ -62,7 +62,7 @@ impl Links {
         &self.0.readers
     }
 
-    /// A member was started on another machine: what was cut stays cut.
+    /// Reapplies a member's cuts after it has started on a new node.
     pub(crate) fn member_moved(&self, member: usize, node: &NodeHandle) {
         self.lock().members.insert(member, node.clone());
         for client in 0..self.0.clients.len() {
@@ -70,7 +70,7 @@ impl Links {
         }
     }
 
-    /// Makes each cut at its time.
+    /// Applies each planned cut at its time.
     pub(crate) async fn run(self) {
         let start = simulated_now();
         for cut in self.0.served.cuts.clone() {
@@ -84,7 +84,7 @@ impl Links {
         }
     }
 
-    /// Nothing is cut any more.
+    /// Ends all cuts.
     pub(crate) fn heal(&self) {
         let cuts = {
             let mut state = self.lock();
@@ -122,7 +122,7 @@ impl Links {
         });
     }
 
-    /// Cuts or heals the link to a member's present machine.
+    /// Cuts or heals the link between a client and a member's current node.
     fn apply(&self, client: usize, member: usize) {
         let state = self.lock();
         let Some(machine) = state.members.get(&member) else { return };

@@ -1,4 +1,4 @@
-//! The settings of a run that say what it was like, a line for each part.
+//! Formats the main settings of a run, one line per area.
 
 use super::{counted, table};
 use crate::case::Case;
@@ -7,7 +7,7 @@ use crate::served::Tier;
 use crate::swarm::Swarm;
 use comfy_table::Table;
 
-/// All lines, each with a newline.
+/// Returns all lines, each with a trailing newline.
 pub(super) fn text(case: &Case) -> String {
     let Case { swarm, bug, calls_max, .. } = case;
     let Swarm { knobs, disk, load, .. } = swarm;
@@ -128,7 +128,7 @@ fn share(per_million: u32) -> String {
     format!("{} %", f64::from(per_million) / 10_000.0)
 }
 
-/// With the largest unit that leaves a whole number.
+/// Formats a size in the largest unit that gives a whole number.
 fn bytes(bytes: u64) -> String {
     for (unit, size) in [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
         if bytes >= size && bytes.is_multiple_of(size) {

@@ -1,4 +1,4 @@
-//! The summary of a made-up run that failed.
+//! Tests the summary of a synthetic failed run.
 
 use super::*;
 use crate::last_events::last_events;
@@ -6,7 +6,7 @@ use crate::network::FrameCounts;
 use crate::plan::{Fault, PlannedFault};
 use std::time::Duration;
 
-/// `PROBES` stands for their number, which grows with the engine.
+/// The expected summary. `PROBES` is a placeholder for the number of probes, which changes with the engine.
 const SUMMARY: &str = include_str!("failed.txt");
 
 fn event(number: u64, place: &str, shape: Shape, what: &str) -> Event {
@@ -14,7 +14,7 @@ fn event(number: u64, place: &str, shape: Shape, what: &str) -> Event {
     Event { number, at, place: place.to_owned(), shape, what: what.to_owned(), bytes: 0, link }
 }
 
-/// What every member and one client did, with the first of two faults.
+/// Events of all members and one client, including the first planned fault.
 fn events() -> Vec<Event> {
     let sent = |to: &str| Shape::Sent(to.to_owned());
     let received = |from: &str| Shape::Received(from.to_owned());
@@ -46,7 +46,7 @@ fn kill() -> Fault {
 }
 
 #[test]
-fn a_failed_run_is_told_on_one_screen() {
+fn failed_run_summary_fits_on_one_screen() {
     let mut case = Case::standard(7, 20_000);
     let cut = Fault::Cut { links: Vec::new(), for_ms: 10 };
     let planned = |at_ms, fault| PlannedFault { at_ms, fault };
@@ -71,7 +71,7 @@ fn a_failed_run_is_told_on_one_screen() {
 }
 
 #[test]
-fn a_long_run_ends_with_a_few_events_of_a_bounded_length() {
+fn last_events_are_bounded_in_count_and_length() {
     let long = |number| event(number, "m0", Shape::Point, &"ä".repeat(1000));
     let events: Vec<Event> = (0..1000).map(long).collect();
     let text = last_events(&events);

@@ -1,45 +1,46 @@
-//! What of a member's configuration a run varies. Small limits make rare paths common: a log of 256 bytes, a segment of
-//! one batch, a snapshot after every command.
+//! The member settings that a run varies. Small limits make rare paths common: a log of 256 bytes, a segment
+//! of one batch, a snapshot after every command.
 //!
-//! Not varied: automatic compaction. Nothing may be compacted that the event log has not seen (`check::event_log`);
-//! clients compact instead (`workload::compactions`), and so does `--compact-on-pressure` (`run::pressure`).
+//! Automatic compaction is not varied, because only revisions that the event log has seen may be compacted
+//! (`check::event_log`). Clients compact instead (`workload::compactions`), and so does
+//! `--compact-on-pressure` (`run::pressure`).
 
 use crate::random::Stream;
 use detcd_engine::config::Config;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// What of a member's configuration a run varies. Units as in `detcd_engine::config::Config`.
+/// The member settings that a run varies. Units are as in `detcd_engine::config::Config`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Knobs {
-    /// One raft tick.
+    /// The duration of a Raft tick.
     pub heartbeat_interval_ms: u64,
-    /// Heartbeats in an election timeout.
+    /// The election timeout, in heartbeat intervals.
     pub election_ticks: u64,
-    /// As in the configuration.
+    /// Sets `Config::request_timeout_ms`.
     pub request_timeout_ms: u64,
-    /// As in the configuration.
+    /// Sets `Config::snapshot_commands_min`.
     pub snapshot_commands_min: u64,
-    /// As in the configuration.
+    /// Sets `Config::log_bytes_max`.
     pub log_bytes_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::entry_bytes_max`.
     pub entry_bytes_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::entry_commands_max`.
     pub entry_commands_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::persists_in_flight_max`.
     pub persists_in_flight_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::compaction_slice_keys`.
     pub compaction_slice_keys: usize,
-    /// As in the configuration.
+    /// Sets `Config::request_bytes_max`.
     pub request_bytes_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::pending_requests_max`.
     pub pending_requests_max: usize,
-    /// As in the configuration.
+    /// Sets `Config::watch_progress_interval_ms`.
     pub watch_progress_interval_ms: u64,
-    /// As in the configuration.
+    /// Sets `Config::quota_bytes`.
     pub quota_bytes: u64,
-    /// Of the write-ahead log.
+    /// The size of a WAL segment.
     pub wal_segment_bytes: u64,
 }
 
@@ -58,17 +59,17 @@ impl Knobs {
             entry_commands_max: stream.pick(&[1, 3, 4096]),
             persists_in_flight_max: stream.pick(&[1, 2, 8]),
             compaction_slice_keys: stream.pick(&[1, 3, 1000]),
-            // Above the largest command of any workload.
+            // Larger than the largest command of any workload.
             request_bytes_max: stream.pick(&[32 * 1024, 1_572_864]),
             pending_requests_max: stream.pick(&[4, 100, 100_000]),
             watch_progress_interval_ms: stream.pick(&[100, 1000, 600_000]),
-            // Above all of a run's data; where space is scarce, another is drawn beside.
+            // Larger than any run's data. Runs with scarce space override it.
             quota_bytes: stream.pick(&[256 * 1024 * 1024, 2 * 1024 * 1024 * 1024]),
             wal_segment_bytes: stream.pick(&[1024, 4096, 64 * 1024, 1024 * 1024]),
         }
     }
 
-    /// Onto a member's configuration.
+    /// Applies these settings to a member's configuration.
     pub fn apply(&self, config: Config) -> Config {
         let Knobs { heartbeat_interval_ms, election_ticks, .. } = *self;
         Config {
@@ -95,13 +96,13 @@ impl Knobs {
         self.log_bytes_max as u64 / 128
     }
 
-    /// These, but for what all members have to agree on to elect a leader.
+    /// Returns these knobs with the timing settings of `common`, which all members must share for elections.
     pub(super) fn with_elections_of(self, common: &Knobs) -> Knobs {
         let Knobs { heartbeat_interval_ms, election_ticks, request_timeout_ms, .. } = *common;
         Knobs { heartbeat_interval_ms, election_ticks, request_timeout_ms, ..self }
     }
 
-    /// Longer than any election takes that is not disturbed.
+    /// Returns the election timeout, which is longer than any undisturbed election.
     pub fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.heartbeat_interval_ms * self.election_ticks)
     }

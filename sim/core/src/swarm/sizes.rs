@@ -39,7 +39,7 @@ pub enum SizeGroup {
     ValueFiles,
     /// There is no value cache, and responses load one value at a time.
     ValueCache,
-    /// Little WAL is retained and read at once, and members soon refuse entries that they cannot apply.
+    /// Little WAL is retained or read at once, and members soon reject entries that they cannot apply.
     CatchUp,
     /// Ranges of a few keys are scanned on the reader threads, and streamed in many pieces.
     Ranges,

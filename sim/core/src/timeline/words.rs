@@ -1,4 +1,4 @@
-//! A frame in words, for the reader of a trace. Nothing is decoded until it is printed.
+//! Formats frames for traces. A frame is decoded only when it is printed.
 
 use bytes::Bytes;
 use detcd_engine::frame;
@@ -7,10 +7,10 @@ use detcd_engine::peer_message::PeerBody;
 use detcd_engine::raft::RaftMessage;
 use std::fmt;
 
-/// A frame in words.
+/// Displays a frame in human-readable form.
 #[derive(Debug)]
 pub struct FrameWords<'a> {
-    /// As it travels.
+    /// The encoded frame.
     pub frame: &'a Bytes,
     /// The cluster.
     pub cluster: ClusterId,
@@ -41,7 +41,7 @@ impl fmt::Display for FrameWords<'_> {
     }
 }
 
-/// The fields that say something: most messages use few.
+/// Formats a Raft message, omitting the fields that are unset.
 fn raft(message: &RaftMessage, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let RaftMessage { kind, term, log_term, index, entries, commit, reject, reject_hint, .. } = message;
     write!(f, "{kind:?} term {term} index {index}")?;

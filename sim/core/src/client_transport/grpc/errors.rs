@@ -1,15 +1,15 @@
-//! Converts a status to the outcome of a request: etcd's texts are refusals of the engine, all others errors of the
-//! transport.
+//! Converts a status to the outcome of a request. etcd's messages are engine errors, and all others are
+//! transport errors.
 
 use super::super::Loss;
 use detcd_engine::request::RequestError as E;
 use server_sim::wire;
 use tonic::{Code, Status};
 
-/// The refusal that a status is.
+/// Returns the engine error that a status represents, if any.
 ///
 /// # Panics
-/// It has the text of one refusal and the code of another.
+/// Panics if the status has an unknown `etcdserver:` message, or a known message with the wrong code.
 pub(super) fn refusal(status: &Status) -> Option<E> {
     // etcd has no such error.
     if ["this cluster is a read-only shadow", "because of a cutover"]
@@ -18,7 +18,7 @@ pub(super) fn refusal(status: &Status) -> Option<E> {
     {
         return Some(detcd_engine::gate::Gate::REJECTION);
     }
-    // The error for a lost value goes on to name its key.
+    // The error for a lost value ends with the key.
     let message =
         status.message().split_once(": the value of key ").map_or(status.message(), |(error, _)| error);
     let known = E::ALL.iter().copied().find(|error| error.to_string() == message);
@@ -45,7 +45,7 @@ pub(super) fn loss(status: &Status) -> Loss {
     }
 }
 
-/// There was no connection: nothing was sent. The words are madsim-tonic's.
+/// Whether the connection failed before anything was sent. The messages are madsim-tonic's.
 fn never_left(status: &Status) -> bool {
     status.code() == Code::Unavailable && matches!(status.message(), "transport error" | "connection refused")
 }
@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_come_back_as_what_they_were() {
+    fn errors_round_trip_through_status() {
         for error in E::ALL.iter().copied() {
             assert_eq!(loss(&wire::error::status(error)), Loss::of(error));
         }
     }
 
     #[test]
-    fn only_a_call_that_never_left_is_surely_not_done() {
+    fn only_unsent_call_maps_to_not_done() {
         assert_eq!(loss(&Status::unavailable("connection refused")), Loss::NotDone);
         assert_eq!(loss(&Status::unavailable("connection reset")), Loss::Unknown);
         assert_eq!(loss(&Status::unknown("connection refused")), Loss::Unknown);
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "errors have etcd's codes")]
-    fn a_refusal_with_a_wrong_code_is_noticed() {
+    fn error_with_wrong_code_panics() {
         refusal(&Status::internal(E::Compacted.to_string()));
     }
 }

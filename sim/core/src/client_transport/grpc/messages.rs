@@ -1,4 +1,4 @@
-//! What is done to every message: its metadata, and its encoding, which madsim-tonic leaves out.
+//! Helpers for every message: attaching metadata, and the encoding round trip that madsim-tonic skips.
 
 use super::super::CallMetadata;
 use prost::Message;

@@ -11,7 +11,7 @@ use detcd_engine::watch::WatchRefusal;
 use server_sim::pb::response_op::Response as WireResponse;
 use server_sim::{pb, wire};
 
-/// The member that must answer.
+/// The IDs that response headers must contain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Headers {
     pub(super) cluster: ClusterId,
@@ -25,10 +25,10 @@ impl Headers {
         Reply { revision, term, response }
     }
 
-    /// Revision and term.
+    /// Checks a header and returns its revision and term.
     ///
     /// # Panics
-    /// There is no header, or it is another member's.
+    /// Panics if the header is missing or names another member.
     pub(super) fn read(self, header: Option<pb::ResponseHeader>) -> (i64, u64) {
         let header = header.expect("invariant violated: every response has a header");
         let named = (header.cluster_id, header.member_id);
@@ -55,7 +55,7 @@ pub(super) fn record(kv: &wire::KeyValue) -> RecordRef {
 pub(super) fn range(answer: pb::RangeResponse) -> RangeResponse {
     RangeResponse {
         kvs: answer.kvs.iter().map(record).collect(),
-        // The server has left out already what it leaves out then.
+        // The server has already omitted the values for a keys-only request.
         keys_only: false,
         more: answer.more,
         count: count(answer.count),
@@ -135,7 +135,7 @@ pub(super) fn alarms(alarms: &[pb::AlarmMember]) -> Vec<Alarm> {
     alarms.iter().map(alarm).collect()
 }
 
-/// A watch response. One without other content is progress.
+/// Converts a watch response. An otherwise empty one is a progress notification.
 pub(super) fn watch_response(headers: Headers, answer: pb::WatchResponse) -> WatchResponse {
     let (revision, _) = headers.read(answer.header);
     let id = WatchId(answer.watch_id);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_understands_what_the_server_answers() {
+    fn range_and_txn_responses_round_trip() {
         let asked = RangeRequest::of(KeyRange::One(b"k".as_slice().into()));
         let answer = encoded_and_decoded(wire::kv::range_response(None, found(false)));
         assert_eq!(range(answer), found(false));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_understands_what_it_is_told_of_leases_and_deletes() {
+    fn lease_and_delete_responses_round_trip() {
         let granted = LeaseGrantResponse { id: LeaseId(-3), ttl_secs: 9 };
         let answer = encoded_and_decoded(wire::lease::grant_response(None, granted));
         assert_eq!(lease_grant(&answer), granted);

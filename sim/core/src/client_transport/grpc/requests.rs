@@ -13,7 +13,7 @@ use server_sim::pb::request_op::Request as WireOp;
 use server_sim::pb::watch_create_request::FilterType;
 use server_sim::pb::watch_request::RequestUnion;
 
-/// A number that no release knows: where the engine has a case for what it does not know.
+/// An enum value that no release defines, for the engine's variants that represent unknown values.
 const UNKNOWN: i32 = 99;
 
 pub(super) fn range(request: RangeRequest) -> pb::RangeRequest {
@@ -185,9 +185,9 @@ mod tests {
         }
     }
 
-    /// What the server makes of a message is what the client asked for.
+    /// The server decodes each message to the request that the client encoded.
     #[test]
-    fn the_server_understands_what_the_client_says() {
+    fn kv_requests_round_trip() {
         let key = || bytes::Bytes::from_static(b"k");
         let spans = [
             KeyRange::One(key()),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_understands_who_compacts_and_who_has_leases() {
+    fn compact_and_lease_requests_round_trip() {
         let asked = CompactRequest { revision: -4, physical: true };
         assert_eq!(wire::kv::compact_request(encoded_and_decoded(compact(asked))), asked);
         let asked = LeaseGrantRequest { id: LeaseId(-3), ttl_secs: 9 };
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_understands_what_a_watcher_asks() {
+    fn watch_requests_round_trip() {
         for (id, no_put, no_delete) in
             [(None, false, true), (Some(WatchId(7)), true, false), (None, true, true)]
         {

@@ -1,4 +1,4 @@
-//! Streams that a client keeps open: of a watch, of keepalives.
+//! Long-lived client streams for watches and keepalives.
 
 use super::super::{CallMetadata, WatchFeed};
 use super::messages::{encoded_and_decoded, with_metadata};
@@ -22,16 +22,16 @@ pub(super) struct Feed {
     asks: UnboundedSender<pb::WatchRequest>,
     answers: Streaming<pb::WatchResponse>,
     headers: Headers,
-    /// A response that was read makes room for another.
+    /// The flow control window. Reading a response adds a permit.
     room: Arc<Semaphore>,
     has_ended: bool,
 }
 
 impl Feed {
-    /// Opens one.
+    /// Opens a watch stream.
     ///
     /// # Errors
-    /// What the call ended with.
+    /// Returns the status of the failed call.
     pub(super) async fn open(
         channel: Channel,
         headers: Headers,
@@ -49,7 +49,7 @@ impl Feed {
 
 impl WatchFeed for Feed {
     fn send(&mut self, ask: WatchInput) {
-        // A stream that has ended says so by `next`.
+        // If the stream has ended, `next` reports it.
         drop(self.asks.send(encoded_and_decoded(requests::watch(ask))));
     }
 
@@ -73,17 +73,17 @@ impl WatchFeed for Feed {
     }
 }
 
-/// A stream of keepalives, one at a time.
+/// A keepalive stream with one request in flight at a time.
 pub(super) struct KeepAlives {
     asks: UnboundedSender<pb::LeaseKeepAliveRequest>,
     answers: Streaming<pb::LeaseKeepAliveResponse>,
 }
 
 impl KeepAlives {
-    /// Opens one.
+    /// Opens a keepalive stream.
     ///
     /// # Errors
-    /// What the call ended with.
+    /// Returns the status of the failed call.
     pub(super) async fn open(channel: Channel, metadata: &CallMetadata) -> Result<KeepAlives, Status> {
         let (asks, following) = unbounded_channel();
         let request = with_metadata(messages(following), metadata);
@@ -92,20 +92,20 @@ impl KeepAlives {
         Ok(KeepAlives { asks, answers })
     }
 
-    /// One keepalive and its answer.
+    /// Sends a keepalive and waits for its response.
     ///
     /// # Errors
-    /// What the stream ended with.
+    /// Returns the status that ended the stream.
     pub(super) async fn ask(&mut self, id: LeaseId) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        // A stream that has ended says so where it is read.
+        // If the stream has ended, the read below reports it.
         let _ = self.asks.send(encoded_and_decoded(pb::LeaseKeepAliveRequest { id: id.0 }));
         answer(&mut self.answers, id).await
     }
 
-    /// The only keepalive: nothing more is asked, and the stream ends with the answer.
+    /// Sends one keepalive, half-closes the stream, and checks that exactly one response follows.
     ///
     /// # Errors
-    /// What the stream ended with.
+    /// Returns the status that ended the stream.
     pub(super) async fn ask_once(self, id: LeaseId) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let KeepAlives { asks, mut answers } = self;
         let _ = asks.send(encoded_and_decoded(pb::LeaseKeepAliveRequest { id: id.0 }));
@@ -133,7 +133,7 @@ async fn answer(
     Ok(encoded_and_decoded(answer))
 }
 
-/// What is sent on a stream, until it is half-closed by dropping the other end.
+/// Turns a channel into a request stream. Dropping the sender half-closes it.
 fn messages<M: Send + 'static>(following: UnboundedReceiver<M>) -> impl Stream<Item = M> + Send + 'static {
     stream::unfold(following, |mut following| async move {
         let message = following.recv().await?;
