@@ -1,8 +1,9 @@
-//! What the engine itself costs, in nanoseconds per operation: one member, no disk and no network.
+//! Measures the cost of the engine alone, in nanoseconds per operation, with one member and no disk or
+//! network.
 //!
-//! `cargo run --release -p detcd-engine --example throughput`. Requests come in batches, as the main loop takes them
-//! from its inbox; a write counts as durable as soon as it is handed out. What is left of a member's cost is the
-//! shell's: protobuf, the disk, the network.
+//! Run it with `cargo run --release -p detcd-engine --example throughput`. Requests arrive in batches, as in
+//! the main loop, and a write counts as durable as soon as the engine emits it. The rest of a member's cost
+//! is in the server: protobuf, the disk and the network.
 #![expect(clippy::disallowed_methods, reason = "this measures time")]
 #![expect(clippy::disallowed_macros, reason = "this prints what it measured")]
 
@@ -26,21 +27,21 @@ const BATCH: u64 = 64;
 const BATCHES: u64 = 4_000;
 const KEYS: u64 = 10_000;
 const VALUE: &[u8] = &[b'v'; 256];
-/// Each sees every put.
+/// Every watcher receives every put.
 const WATCHERS: u64 = 100;
 
 struct Member {
     member: MemoryMember,
     now: Time,
     answers: u64,
-    /// Of watch responses.
+    /// The number of watch responses.
     events: u64,
 }
 
 impl Member {
     fn alone() -> Member {
         let mut config = memory_member::config(1);
-        // Writing snapshots is the shell's work, and is not measured.
+        // The server writes snapshots, so they are not measured.
         config.snapshot_commands_min = u64::MAX;
         let (meta, state) = first_state(1);
         let mut member = MemoryMember::new(config, &meta, &state);
@@ -57,8 +58,8 @@ impl Member {
         self.member.step(self.now, input);
     }
 
-    /// Does what the member asks for, until it asks for nothing more. What it writes is forgotten: it is the engine that is
-    /// measured.
+    /// Carries out the member's effects until there are none left. Writes are discarded, because only the
+    /// engine is measured.
     fn turn(&mut self) {
         self.step(Input::Wake);
         loop {
@@ -75,7 +76,7 @@ impl Member {
         }
     }
 
-    /// Nanoseconds for each of many requests.
+    /// Returns the mean time per request in nanoseconds.
     fn measure(&mut self, request: impl Fn(u64) -> Request) -> f64 {
         let answers = self.answers;
         let start = Instant::now();
@@ -95,7 +96,7 @@ fn nanoseconds_each(start: Instant, count: u64) -> f64 {
     start.elapsed().as_nanos() as f64 / count as f64
 }
 
-/// Keys in an order that is not theirs.
+/// Generates keys in a scrambled order.
 fn key(number: u64) -> Bytes {
     Bytes::from(format!("key{:013}", number.wrapping_mul(7_919) % KEYS))
 }
@@ -123,7 +124,7 @@ fn watch_everything(member: &mut Member) {
     member.turn();
 }
 
-/// What a leader does with a forwarded command before it queues it.
+/// Measures decoding, which a leader does for each forwarded command before it queues it.
 fn measure_decode() -> f64 {
     let id = CommandId { member: MemberId(1), boot: 1, number: 1 };
     let command = Command::Put(put(1));

@@ -1,11 +1,14 @@
-//! bbolt's file format, as far as etcd uses it: named buckets, each a B+ tree of keys and values in ascending order.
+//! The subset of bbolt's file format that etcd uses: named buckets, each a B+ tree of key-value pairs in
+//! ascending key order.
 //!
-//! A file is a sequence of pages, numbered from 0. Pages 0 and 1 are copies of the *meta*, which names the root page; all
-//! others are *branches* and *leaves*. The root tree's values are the buckets: the number of each one's root page. Every
-//! page begins with a header that says how many pages more it runs over. `page` is that layout, `writer` makes trees from
-//! the bottom up, without going back to a page once it is written, and `reader` walks through them, trusting nothing.
+//! A file is a sequence of pages, numbered from 0. Pages 0 and 1 are copies of the *meta* page, which points
+//! to the root page; all others are *branches* and *leaves*. The root tree maps each bucket's name to the
+//! number of its root page. Every page begins with a header that holds its number of overflow pages. `page`
+//! defines this layout, `writer` builds trees bottom-up without revisiting a written page, and `reader`
+//! traverses them, treating the file as untrusted input.
 //!
-//! What is absent: a list of free pages (etcd writes none, and bbolt finds out itself), buckets within buckets, and changes to a file.
+//! Not supported: the freelist (etcd writes none, and bbolt rebuilds it), nested buckets, and modifying a
+//! file.
 
 mod page;
 mod reader;

@@ -1,24 +1,25 @@
-//! Decides on what terms a member takes part in its cluster. The engine and the server gather the evidence and act. Not a stable API.
+//! Decides how a member participates in its cluster. The engine and the server collect the inputs and carry
+//! out the decisions. Not a stable API.
 //!
-//! | In the life of a member | Decided by |
+//! | Decision | Module |
 //! | --- | --- |
-//! | Does it found, join, resume, repair or refuse? | [`start`] |
-//! | Which ID does it get if it has no data? | [`rejoin`] |
-//! | With whose state, and with which term and vote, does it return from a repair? | [`recovery`] |
-//! | Do it and its peers have one [history](crate::history), and equal states? | `integrity` |
-//! | Is it ready to serve? | `condition` |
-//! | Are the others alive, and what do they support? | `peers`, from the messages that `coordinator` exchanges |
-//! | Should another member lead, and which? | `succession` |
+//! | Whether to bootstrap, join, resume, repair or refuse to start | [`start`] |
+//! | Which ID a member without data gets | [`rejoin`] |
+//! | Which state, term and vote a member has after a repair | [`recovery`] |
+//! | Whether the members share one [history](crate::history) and have equal states | `integrity` |
+//! | Whether the member is ready to serve | `condition` |
+//! | Which peers are alive, and what they support | `peers`, using the messages of `coordinator` |
+//! | Whether to transfer leadership, and to which member | `succession` |
 //!
 //! | Role or condition | Votes | Leads | Serves |
 //! | --- | --- | --- | --- |
 //! | voter | yes | yes | yes |
 //! | learner | no | no | serializable reads, if configured |
 //! | witness | yes | no | no data |
-//! | resting after a handover | yes | as a last resort | yes |
-//! | full disk | yes | as a last resort | whatever needs no space; a follower is not ready while a quorum has room |
-//! | damaged, or hung disk | if it can write its WAL | as a last resort | what it can, but it is not ready |
-//! | lacks acknowledged entries, or has met a second history | no | no | no |
+//! | in the cooldown after a handover | yes | as a last resort | yes |
+//! | full disk | yes | as a last resort | if no space is needed; a follower is unready if a quorum has room |
+//! | damaged, or hung disk | if it can write its WAL | as a last resort | best effort, but is not ready |
+//! | lacks acknowledged entries, or has detected a second history | no | no | no |
 
 mod condition;
 mod coordinator;
@@ -46,11 +47,12 @@ pub use succession::{Handover, HandoverCause};
 use crate::ids::MemberId;
 use crate::request::{Alarm, AlarmKind};
 
-/// Accompanies a CORRUPT alarm when members have committed different data, and stops linearizable reads too. Any other CORRUPT
-/// alarm allows them, as in etcd. It is told apart by a reserved ID, because etcd's API has no further alarm type.
+/// Raised along with a CORRUPT alarm when members have committed different data. It also blocks linearizable
+/// reads, which any other CORRUPT alarm allows, as in etcd. A reserved member ID distinguishes it, because
+/// etcd's API has no other alarm type.
 pub const TWO_HISTORIES: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(u64::MAX) };
 
-/// Both alarms, for a second history that this member has.
+/// The two alarms to raise when `member` has a second history.
 pub(crate) fn two_histories(member: MemberId) -> [Alarm; 2] {
     [Alarm { kind: AlarmKind::Corrupt, member }, TWO_HISTORIES]
 }

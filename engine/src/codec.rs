@@ -1,18 +1,18 @@
-//! The two halves of every byte layout of ours: write a field, read a field or say what is wrong.
+//! Field encoding and decoding for all of detcd's binary formats.
 //!
-//! Integers are little-endian and fixed in width, byte strings are a `u32` length and the bytes. Fixed widths cost
-//! a few bytes an entry and buy layouts that can be drawn in docs/data-format.md and read in a hex dump. A reader
-//! never trusts a length: it is compared with what is there before anything is allocated.
+//! Integers are fixed-width little-endian, and byte strings have a `u32` length prefix. Fixed widths cost a
+//! few bytes per entry, but the layouts are easy to diagram (docs/data-format.md) and to read in a hex dump.
+//! The decoder checks every length against the remaining input before it allocates.
 
 use bytes::{BufMut, Bytes};
 
-/// Bytes that are not what their layout says. `what` names the field, for the operator who reads the message.
+/// The input does not match the expected layout. `what` names the field, for the error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {problem} (at byte {at})")]
 pub struct DecodeError {
     /// The field that was being read.
     pub what: &'static str,
-    /// What was found instead.
+    /// A description of the problem.
     pub problem: String,
     /// Offset from the start of the decoded bytes.
     pub at: usize,
@@ -28,7 +28,7 @@ pub trait Encode {
     fn put_u64_field(&mut self, value: u64);
     /// Eight bytes, little-endian, two's complement.
     fn put_i64_field(&mut self, value: i64);
-    /// A `u32` length, then the bytes. Panics above 4 GiB: nothing that large is ever proposed.
+    /// A `u32` length, then the bytes. Panics above 4 GiB, which is larger than any proposal.
     fn put_bytes_field(&mut self, value: &[u8]);
     /// 0 or 1.
     fn put_bool_field(&mut self, value: bool) {
@@ -56,8 +56,8 @@ impl<B: BufMut> Encode for B {
     }
 }
 
-/// Reads fields from the front of some bytes. Byte strings come out as slices of the input: whoever keeps one
-/// for long must copy it, or it pins the whole input.
+/// Reads fields sequentially from a buffer. Byte strings are returned as slices of the input, so a caller
+/// that keeps one for long must copy it to avoid pinning the whole input.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     bytes: Bytes,
@@ -80,7 +80,7 @@ impl Decoder {
         DecodeError { what, problem: problem.into(), at: self.at }
     }
 
-    /// `N` bytes as they are.
+    /// Reads `N` raw bytes.
     pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
         let Some(found) = self.bytes.get(self.at..self.at + N) else {
             return Err(self.error(what, format!("expected {N} bytes, {} left", self.remaining())));
@@ -135,8 +135,8 @@ impl Decoder {
         Ok(found)
     }
 
-    /// A count of things that each take at least `least_bytes`: refused where the input cannot hold so many, so
-    /// that a hostile count allocates nothing.
+    /// Reads the number of items that follow, each at least `least_bytes` long. Fails if the remaining input
+    /// is too short for that many, so that a malicious count cannot cause an allocation.
     pub fn count(&mut self, what: &'static str, least_bytes: usize) -> Result<usize, DecodeError> {
         let count = self.u32(what)? as usize;
         if count.saturating_mul(least_bytes) > self.remaining() {
@@ -145,13 +145,13 @@ impl Decoder {
         Ok(count)
     }
 
-    /// UTF-8 text, as `bytes`.
+    /// A UTF-8 string, encoded like `bytes`.
     pub fn text(&mut self, what: &'static str) -> Result<String, DecodeError> {
         let found = self.bytes(what)?;
         String::from_utf8(found.to_vec()).map_err(|_| self.error(what, "not UTF-8"))
     }
 
-    /// Nothing may be left.
+    /// Fails if there are trailing bytes.
     pub fn finish(self, what: &'static str) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),

@@ -1,9 +1,9 @@
-//! What a log entry asks the state to do, and the bytes it is written as.
+//! The commands in a log entry, and their encoding.
 //!
-//! An entry is a format byte and many commands, drained from the queue of whoever leads: group commit is many
-//! commands in one entry, not many entries. Each command carries its id, its caller and its kind.
-//! Whatever depends on a member's flags (a raised TTL, a chosen lease id) is already decided in it: `apply` reads no
-//! flag. The layout is drawn in docs/data-format.md.
+//! An entry is a format byte followed by a batch of commands from the leader's queue: group commit puts many
+//! commands in one entry instead of using many entries. Each command carries its ID, caller and kind. Any
+//! value that depends on a member's flags (a TTL raised to the minimum, a generated lease ID) is fixed before
+//! the command is proposed, because `apply` reads no flags. See docs/data-format.md for the layout.
 
 mod auth;
 mod decode;
@@ -28,106 +28,107 @@ pub use encode::{EntryBuilder, encode};
 pub(crate) use etcd_size::etcd_size;
 pub(crate) use membership::{decode_urls, put_urls};
 
-/// Transactions nest at most so deep. Each level needs an operation of its parent's budget, so that no accepted
-/// client request comes near it; it bounds the recursion that bytes from outside can cause.
+/// The maximum nesting depth of a transaction, which bounds recursion on untrusted input. Each level uses one
+/// operation of its parent's budget, so accepted client requests stay well below it.
 pub const TXN_DEPTH_MAX: usize = 200;
 
 /// The largest unit that a reader accepts: a section of a snapshot, a page of a backup, or a gRPC response.
 pub(crate) const UNIT_BYTES_MAX: usize = 2 << 30;
 
-/// The largest command, whatever `--max-request-bytes` says. The margin is for what precedes its value in a unit.
+/// The maximum size of a command, regardless of `--max-request-bytes`. The margin leaves room for the data
+/// that precedes its value in a unit.
 #[doc(hidden)]
 pub const COMMAND_BYTES_MAX: usize = UNIT_BYTES_MAX - (32 << 20);
 
-/// A command and where it came from.
+/// A command with its ID and caller.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
-    /// Which command of which member; number 0 for what a member proposes of its own accord. Those commands do
-    /// nothing when they come twice.
+    /// Identifies the command and the member that created it. Internal commands, which a member proposes
+    /// without a client, have number 0 and are idempotent.
     pub id: CommandId,
-    /// On whose behalf.
+    /// The identity that the command is authorized against.
     pub caller: Caller,
-    /// What to do.
+    /// The operation to apply.
     pub command: Command,
 }
 
-/// What the state can be asked to do.
+/// An operation on the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Write one key.
     Put(PutRequest),
     /// Delete a range of keys.
     DeleteRange(DeleteRangeRequest),
-    /// Compare, then one branch.
+    /// Evaluate the compares, then execute one branch.
     Txn(Txn),
-    /// Forget history below this revision.
+    /// Discard the history below this revision.
     Compact(i64),
-    /// Create a lease; id and TTL as decided by the receiving member.
+    /// Create a lease, with the ID and TTL chosen by the member that received the request.
     LeaseGrant {
         /// Never 0.
         id: LeaseId,
-        /// Seconds.
+        /// The TTL in seconds.
         ttl_secs: i64,
     },
-    /// End a lease because a client asked for it.
+    /// Revoke a lease at a client's request.
     LeaseRevoke(LeaseId),
-    /// End leases whose time is up, each in a revision of its own. Those that are gone already are passed over, also
-    /// where another lease has their id by then.
+    /// Revoke expired leases, each in its own revision. Leases that no longer exist are skipped, even if
+    /// their ID has been reused.
     LeaseExpire(Vec<Grant>),
-    /// Note the time that leases have left (seconds), so that the next leader does not give them all of it again;
-    /// `None` clears the note. Those that are gone already are passed over.
+    /// Checkpoint the remaining TTLs of leases, in seconds, so that the next leader does not restart them at
+    /// the full TTL. `None` clears the checkpoint. Leases that no longer exist are skipped.
     LeaseRemaining(Vec<(Grant, Option<i64>)>),
     /// Raise an alarm.
     AlarmActivate(Alarm),
-    /// Disarm it.
+    /// Disarm an alarm.
     AlarmDeactivate(Alarm),
-    /// A member says who it is.
+    /// Publish a member's attributes.
     Attributes(MemberAttributes),
-    /// Change who is in the cluster. It has an entry of its own, of kind `Membership`: raft must know of it.
+    /// Change the membership. It gets its own entry, of kind `Membership`, because Raft must recognize it.
     Membership(MembershipChange, ChangeRules),
-    /// The leader did not propose a change, for a reason that only it can know. Told through the log, so that it is
-    /// told once, and by one leader.
+    /// The leader rejected a membership change based on leader-local state. The rejection is logged so that
+    /// it is reported exactly once, by one leader.
     MembershipRefused(LeaderRefusal),
-    /// Go back to an earlier release, or not after all.
+    /// Enable, carry out or cancel a downgrade to an earlier release.
     Downgrade(DowngradeStep),
     /// Change users, roles or permissions.
     Auth(AuthChange),
-    /// Tell every member of a token.
+    /// Register an auth token on every member.
     Authenticate(Authenticate),
 }
 
-/// What the steps are for stands in `state::release`.
+/// A step of a downgrade. See `state::release` for the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DowngradeStep {
-    /// An operator's wish.
+    /// An operator requests a downgrade to this release.
     Enable(Release),
-    /// A leader has done what it must before the version is this.
+    /// The leader lowers the cluster version to this release, after it has switched to that release's format.
     Lower(Release),
-    /// An operator's wish.
+    /// An operator cancels the downgrade.
     Cancel,
 }
 
-/// A command's bytes, and what must be known of them before they are read again.
+/// An encoded command, with the properties that are needed without decoding it.
 #[derive(Clone, Debug)]
 pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
-    /// It needs an entry of its own.
+    /// A membership change, which needs its own entry.
     pub(crate) changes_members: bool,
-    /// The leader may have to evaluate its compares before it proposes it.
+    /// The leader may have to evaluate the command's compares before proposing it.
     pub(crate) may_be_costly: bool,
 }
 
 impl Encoded {
-    /// `bytes` are this command's.
+    /// `bytes` must be the encoding of `command`.
     pub(crate) fn new(bytes: Bytes, command: &Command) -> Encoded {
         Encoded { bytes, changes_members: matches!(command, Command::Membership(..)), may_be_costly: false }
     }
 }
 
-/// Why a leader does not propose a change of members.
+/// Why the leader rejected a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderRefusal {
-    /// It hears too few of them.
+    /// Too few members are healthy.
     Unhealthy,
     /// The learner is too far behind.
     LearnerNotReady,

@@ -1,4 +1,4 @@
-//! What a member is told once, when it starts. Units are in the names.
+//! A member's startup configuration. Field names include their units.
 
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::membership::ChangeRules;
@@ -6,20 +6,21 @@ use crate::release::Release;
 
 /// A member's identity, limits and intervals.
 ///
-/// Nothing here may influence `apply`: members run with different flags and must stay equal. Whatever depends on
-/// it is fixed by the receiving member before it proposes.
+/// No setting may influence `apply`, because members with different flags must reach the same state. The
+/// member that receives a request resolves anything that depends on a setting before it proposes the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Who this member is.
+    /// This member's ID.
     pub member: MemberId,
-    /// The cluster it belongs to.
+    /// The cluster's ID.
     pub cluster: ClusterId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// How often this member has started, this start included. Part of every request's and command's id.
+    /// The number of times this member has started, including this start. Part of every request ID and
+    /// command ID.
     pub boot: u32,
-    /// What this member runs, published through the log. Another than `Release::THIS` stands in for another build, in
-    /// tests and simulations.
+    /// The release that this member runs, published through the log. Tests and simulations use a value other
+    /// than `Release::THIS` to emulate another build.
     pub release: Release,
     /// `--name`, published through the log.
     pub name: String,
@@ -27,54 +28,56 @@ pub struct Config {
     pub client_urls: Vec<String>,
     /// `--heartbeat-interval`. One raft tick.
     pub heartbeat_interval_ms: u64,
-    /// `--election-timeout`. The least; each member adds up to as much again by chance.
+    /// `--election-timeout`. This is the minimum; each member adds random jitter of up to the same amount.
     pub election_timeout_ms: u64,
-    /// `--pre-vote`: ask whether an election could be won before one is begun.
+    /// `--pre-vote`: check that an election can be won before starting it.
     pub pre_vote: bool,
-    /// How long a proposal or a linearizable read may take before the client is told so. etcd: 5 s and two
-    /// election timeouts.
+    /// The timeout of a proposal or a linearizable read. etcd uses 5 s plus two election timeouts.
     pub request_timeout_ms: u64,
     /// `--max-request-bytes`: the largest command.
     pub request_bytes_max: usize,
-    /// `--snapshot-count`: commands between two snapshots, at least, unless they exceed 64 MiB.
+    /// `--snapshot-count`: the minimum number of commands between two snapshots, unless they exceed 64 MiB.
     pub snapshot_commands_min: u64,
     /// `--quota-backend-bytes`: the state's size at which NOSPACE is raised.
     pub quota_bytes: u64,
-    /// Log kept in memory for followers that lag. The server reads older entries from the WAL. Also bounds the
-    /// committed entries that a restart holds in memory.
+    /// Log kept in memory for followers that lag. The server reads older entries from the WAL. Also bounds
+    /// the committed entries that a restart holds in memory.
     pub log_bytes_max: usize,
-    /// One entry carries at most so many bytes of commands, one large command excepted.
+    /// The maximum total size of the commands in one entry. A single command may exceed it.
     pub entry_bytes_max: usize,
-    /// One entry carries at most so many commands.
+    /// The maximum number of commands in one entry.
     pub entry_commands_max: usize,
-    /// Writes that are neither persisted nor committed before new commands wait to share an entry.
+    /// When this many writes are neither persisted nor committed, new commands wait to be batched into one
+    /// entry.
     pub persists_in_flight_max: usize,
-    /// Commands that wait to be proposed or applied before new ones are refused.
+    /// When this many commands are waiting to be proposed or applied, new ones are rejected.
     pub pending_requests_max: usize,
     /// `--strict-reconfig-check` and `--max-learners`.
     pub change_rules: ChangeRules,
-    /// A leader that runs for less counts nobody else as healthy when a change of the members could cost the quorum:
-    /// members that come and go, or are still starting, are heard now and then, too.
+    /// Until the leader has been up this long, the quorum check of a membership change treats all other
+    /// members as unhealthy, because members that are flapping or still starting also send occasional
+    /// messages.
     pub healthy_after_ms: u64,
     /// `--watch-progress-notify-interval`.
     pub watch_progress_interval_ms: u64,
-    /// Changes looked at in one slice of a compaction's physical work. Requests that came meanwhile wait for it:
-    /// at 5 us a change, 100 are half a millisecond.
+    /// The number of changes examined in one slice of physical compaction. New requests wait for the slice to
+    /// finish: at 5 us per change, 100 take half a millisecond.
     pub compaction_slice_keys: usize,
     /// `--auto-compaction-mode` and `-retention`.
     pub auto_compaction: AutoCompaction,
-    /// Fill `Effects::applied`. For checkers: a hash costs microseconds for each entry.
+    /// Whether to fill `Effects::applied`. Intended for checkers, because hashing costs microseconds per
+    /// entry.
     pub reports_hashes: bool,
 }
 
 /// `--auto-compaction-mode` with `--auto-compaction-retention`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Retention 0.
+    /// A retention of 0 disables auto-compaction.
     Off,
-    /// Keep what is younger than this.
+    /// Keep the revisions that are newer than this many milliseconds.
     PeriodMs(u64),
-    /// Keep this many revisions; looked at every five minutes.
+    /// Keep this many revisions. Checked every five minutes.
     Revisions(i64),
 }
 
@@ -110,12 +113,12 @@ impl Config {
         }
     }
 
-    /// The least TTL of a lease: one and a half election timeouts, in whole seconds, rounded up (etcd's lessor).
+    /// The minimum lease TTL: 1.5 election timeouts, rounded up to whole seconds, as in etcd's lessor.
     pub fn lease_ttl_secs_min(&self) -> i64 {
         (self.election_timeout_ms * 3).div_ceil(2 * 1000).cast_signed()
     }
 
-    /// Heartbeats in an election timeout.
+    /// The number of heartbeat intervals in an election timeout.
     pub fn election_ticks(&self) -> usize {
         usize::try_from(self.election_timeout_ms / self.heartbeat_interval_ms).expect("a few ticks")
     }

@@ -1,4 +1,5 @@
-//! The decisions of a cutover (docs/migration.md#cutover). The caller carries each step out. Not a stable API.
+//! The state machine of a cutover (docs/migration.md#cutover). The caller executes each step. Not a stable
+//! API.
 //!
 //! ```text
 //!   forward   Review ─ Claim ─ CatchUp ─ Fence ─ Drain ─ Record ─ Stop ─ TakeAddresses ─ Open* ─ Forget
@@ -7,16 +8,17 @@
 //!   to etcd   Recall ─ Restart ─ Identify ─ Unfence ─ Forget
 //! ```
 //!
-//! A starred step is the point of no return. Nothing is kept between runs but the gate, the fences and the [`Record`], so a run can
-//! be killed anywhere. Three rules exclude two writable clusters (I32):
+//! A starred step is the point of no return. Only the gate, the fences and the [`Record`] persist between
+//! runs, so a run can be killed at any point. Three rules ensure that at most one cluster is writable (I32):
 //!
-//! 1. Only a run that has fenced and drained etcd, and then seen every address taken, opens detcd.
+//! 1. A run opens detcd only after it has fenced and drained etcd, and then confirmed that detcd holds every
+//!    address.
 //! 2. An abort changes the gate first, so that a delayed `Open` fails, and then disarms only earlier fences.
-//! 3. A member that is not a shadow runs only while it has etcd's addresses (`Gate::address_use`).
+//! 3. A member that is not a shadow runs only while it holds etcd's addresses (`Gate::address_use`).
 //!
-//! Two protect etcd (I38):
+//! Two rules protect etcd (I38):
 //!
-//! 4. etcd is restarted only on the operator's word, and only for a recorded switch.
+//! 4. etcd is restarted only with the operator's confirmation, and only for a recorded switch.
 //! 5. Clients return only to the recorded cluster, and only if it has every revision that detcd has.
 
 use crate::gate::{Gate, Phase};
@@ -26,29 +28,29 @@ use crate::ids::{ClusterId, LeaseId};
 const RECORD_TAG: u64 = 0xdecd_6a7e_c000_0000;
 const RECORD_CLUSTER_MASK: u64 = (1 << 30) - 1;
 
-/// Says that a switch may have taken this etcd cluster off its addresses, and has not finished.
+/// Marks an unfinished switch that may have taken this etcd cluster off its addresses.
 ///
-/// detcd stores it as a lease without keys, which the members of every release accept, and which never expires while the gate
-/// is not open.
+/// detcd stores it as a lease without keys, which the members of every release accept, and which never
+/// expires while the gate is not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record(u64);
 
 impl Record {
-    /// It need only last from `Record` to `Close`.
+    /// The lease only has to last from `Record` to `Close`.
     pub const TTL_SECS: i64 = 60;
 
-    /// For a switch from or to this etcd cluster.
+    /// The record for a switch from or to this etcd cluster.
     pub fn of(etcd: ClusterId) -> Record {
         Record(etcd.0 & RECORD_CLUSTER_MASK)
     }
 
-    /// `None` for an application's lease.
+    /// The record that this lease stores, or `None` for an application's lease.
     pub fn of_lease(LeaseId(id): LeaseId) -> Option<Record> {
         let id = id.cast_unsigned();
         (id & !RECORD_CLUSTER_MASK == RECORD_TAG).then_some(Record(id & RECORD_CLUSTER_MASK))
     }
 
-    /// The lease that stores it.
+    /// The lease that stores this record.
     pub fn lease(self) -> LeaseId {
         LeaseId((RECORD_TAG | self.0).cast_signed())
     }
@@ -57,9 +59,9 @@ impl Record {
 /// The etcd cluster that responds at the clients' addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sighting {
-    /// From its response headers.
+    /// The cluster ID from its response headers.
     pub cluster: ClusterId,
-    /// From a linearizable read.
+    /// The revision from a linearizable read.
     pub revision: i64,
 }
 
@@ -72,10 +74,11 @@ pub enum Direction {
     Back,
 }
 
-/// What to do next. "etcd" is the cluster without the gate.
+/// The next step of a cutover. "etcd" means the cluster without the gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Check the members and their addresses, show the plan, and ask unless `is_confirmed`. It changes nothing.
+    /// Check the members and their addresses, show the plan, and prompt for confirmation unless
+    /// `is_confirmed`. This step is read-only.
     Review,
     /// Read detcd's revision and its record.
     Recall,
@@ -87,21 +90,25 @@ pub enum Step {
     CatchUp,
     /// Raise this attempt's fence at etcd.
     Fence,
-    /// Store this record, and then check that the gate is unchanged. An abort then either finds the record or stops this run.
+    /// Store this record, and then check that the gate is unchanged. An abort then either finds the record or
+    /// stops this run.
     Record(Record),
     /// Stop detcd's writes, and disconnect its clients.
     Close,
     /// Replay up to the source's last revision, and compare leases and auth.
     Drain,
-    /// Run the operator's command, and wait until every member of etcd is gone. Fail if any of them loses its fence or changes.
+    /// Run the operator's stop command, and wait until every etcd member is down. Fail if any of them loses
+    /// its fence or changes.
     Stop,
-    /// Have every member of detcd hold its addresses, until the run ends or cancels. Watch etcd as in `Stop`.
+    /// Make every detcd member bind its addresses until the run ends or is cancelled. Monitor etcd as in
+    /// `Stop`.
     TakeAddresses,
     /// Let detcd serve.
     Open,
     /// Make detcd a shadow again, which frees the addresses.
     Release,
-    /// Run the operator's command, unless every member of etcd serves at the addresses and `accepts` holds for it.
+    /// Run the operator's start command, unless every etcd member already serves at the addresses and passes
+    /// `accepts`.
     Restart,
     /// Wait until some etcd serves at the addresses.
     Identify,
@@ -113,7 +120,7 @@ pub enum Step {
     Unfence,
     /// Delete the record.
     Forget,
-    /// Nothing.
+    /// The run has finished.
     Done(Verdict),
 }
 
@@ -122,13 +129,13 @@ pub enum Step {
 pub enum Verdict {
     /// The target serves the clients.
     Switched,
-    /// The source serves them again, on request or after a step has failed.
+    /// The source serves the clients again, after an abort request or a failed step.
     Aborted,
     /// A check failed before this run paused any client.
     Refused,
     /// The switch is past its point of no return, so it cannot be aborted.
     TooLate,
-    /// Another run is in charge.
+    /// Another run has taken over.
     Superseded,
     /// Clients may be paused until a rerun or an abort.
     Unfinished,
@@ -141,15 +148,15 @@ pub enum Outcome {
     Succeeded,
     /// The gate after an attempt to set it to `Cutover::wanted_gate`.
     Gate(Gate),
-    /// The step may have taken effect, or still do so.
+    /// The step failed, but may have taken effect or may still do so.
     Failed,
-    /// `Review` has passed with this etcd cluster, and the operator agrees.
+    /// `Review` passed for this etcd cluster, and the operator confirmed.
     Reviewed(ClusterId),
     /// `Review` cannot reach a member of the source.
     SourceDown,
-    /// Of `Recall`: the record, and detcd's revision.
+    /// The result of `Recall`: the record and detcd's revision.
     Recalled(Option<Record>, i64),
-    /// Of `Identify`.
+    /// The result of `Identify`.
     Seen(Sighting),
 }
 
@@ -161,11 +168,11 @@ pub struct Cutover {
     aborts: bool,
     gate: Gate,
     step: Step,
-    /// The etcd cluster of this run's review.
+    /// The etcd cluster that this run reviewed.
     reviewed: Option<Record>,
     /// The switch for which etcd may be restarted.
     record: Option<Record>,
-    /// detcd's, from `Recall`.
+    /// detcd's revision, as read by `Recall`.
     revision: i64,
     is_confirmed: bool,
     has_claimed: bool,
@@ -204,7 +211,8 @@ impl Cutover {
         self.is_confirmed
     }
 
-    /// Whether etcd is being brought back only to be reviewed and stopped again. That needs all its members.
+    /// Whether etcd is being restarted only to be reviewed and stopped again, which requires all of its
+    /// members.
     pub fn is_resuming(&self) -> bool {
         self.direction == Direction::Forward && !self.has_cancelled
     }
@@ -235,12 +243,12 @@ impl Cutover {
     pub fn advance(&mut self, outcome: Outcome) {
         let (wanted, step) = (self.wanted_gate(), self.step);
         self.step = match outcome {
-            // If another run has made the same change, the next change decides between the two.
+            // If another run made the same change, the next gate change determines which run wins.
             Outcome::Gate(gate) if Some(gate) == wanted => {
                 self.gate = gate;
                 self.after_success()
             }
-            // A `Close` that failed has taken effect after all.
+            // A `Close` that reported failure took effect anyway.
             Outcome::Gate(gate) if step == Step::Cancel && gate == self.gate.next(Phase::Closed) => {
                 self.gate = gate;
                 Step::Cancel
@@ -274,7 +282,7 @@ impl Cutover {
 
     fn after_recall(&mut self, stored: Option<Record>, revision: i64) -> Step {
         self.revision = revision;
-        // A run that has seen every member alive knows whether it has stopped any.
+        // Once a review has found all members alive, this run's own record shows whether it stopped any.
         if self.reviewed.is_none() {
             self.record = stored;
         }
@@ -293,7 +301,7 @@ impl Cutover {
         self.has_cancelled |= self.step == Step::Cancel;
         let record = self.reviewed.map(Step::Record);
         match self.step {
-            // The claim comes first, because a delayed `Open` must not find etcd running.
+            // Claim first, so that a delayed `Open` cannot succeed while etcd is running.
             Step::Confirm => Step::Claim,
             Step::Claim if self.reviewed.is_some() => Step::CatchUp,
             Step::Claim => Step::Restart,
@@ -323,12 +331,13 @@ impl Cutover {
     fn after_failure(&mut self) -> Step {
         match self.step {
             Step::Review | Step::Confirm | Step::Claim | Step::CatchUp => Step::Done(Verdict::Refused),
-            // A command that fails on one host may have started a quorum. A record that stays is deleted by the next replay.
+            // A restart that fails on one host may still have started a quorum. The next replay deletes a
+            // leftover record.
             Step::Restart | Step::Forget => self.after_success(),
             Step::Recall | Step::Identify | Step::FenceWrongCluster | Step::Cancel | Step::Unfence => {
                 Step::Done(Verdict::Unfinished)
             }
-            // If the step was to change the gate, the cancellation either prevents that or finds that it has.
+            // If the failed step changes the gate, the cancellation either prevents the change or detects it.
             _ => Step::Cancel,
         }
     }
@@ -352,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_form_of_a_record_does_not_change() {
+    fn record_encoding_is_stable() {
         let (record, lease) =
             (Record::of(ClusterId(0xffff_ffff_4000_0007)), LeaseId(0xdecd_6a7e_c000_0007_u64.cast_signed()));
         assert_eq!((record.lease(), Record::of_lease(lease)), (lease, Some(record)));

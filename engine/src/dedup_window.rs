@@ -1,20 +1,21 @@
-//! Which commands have been applied: a command that was forwarded twice is applied once.
+//! Tracks applied commands, so that a command that was forwarded twice is applied once.
 //!
-//! A follower sends a command again when it hears no more of it, so the log can hold it twice. Its id says which
-//! member made it, in which boot, and a number that only goes up; for each member the numbers of its present
-//! boot are remembered in a window that ends at the highest one seen. Below the window everything counts as applied:
-//! a command that comes so late is dropped, and its client was told long before that the outcome is unknown.
+//! A follower resends a command if it sees no result, so the log can contain duplicates. A command's ID
+//! consists of the originating member, its boot and an increasing number. For each member, a sliding window
+//! that ends at the highest number seen records the applied numbers of the current boot. Numbers below the
+//! window count as applied: such a late command is dropped, and its client has long since timed out with an
+//! unknown outcome.
 
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::ids::{CommandId, MemberId};
 use std::collections::BTreeMap;
 
-/// Numbers remembered for each member: 8 KiB. At 20,000 commands a second through one member it reaches three
-/// seconds back; a forward is repeated after one election timeout.
+/// The numbers tracked per member, in an 8 KiB bitmap. At 20,000 commands per second through one member, this
+/// covers three seconds; a forward is retried after one election timeout.
 const WINDOW: u64 = 65_536;
 const WINDOW_BYTES: usize = (WINDOW / 8) as usize;
 
-/// The windows of all members. Replicated: a member that differs in it would apply what others drop.
+/// The windows of all members. They are replicated state, because all members must drop the same commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DedupWindow {
     by_member: BTreeMap<MemberId, MemberWindow>,
@@ -25,14 +26,15 @@ struct MemberWindow {
     boot: u32,
     /// The highest number seen.
     highest: u64,
-    /// Bit `number % WINDOW` of each number in `highest - WINDOW + 1 ..= highest` that was applied, as it is encoded: a
-    /// hash of the state, which tests take after each entry, is mostly this.
+    /// Bit `number % WINDOW` is set for each applied number in `highest - WINDOW + 1 ..= highest`. Stored in
+    /// encoded form, because it is most of the input to the state hash, which tests compute after every
+    /// entry.
     applied: Box<[u8; WINDOW_BYTES]>,
 }
 
 impl DedupWindow {
-    /// Whether the command with this id is to be applied; if so, remembers that it was. Number 0 is what members
-    /// propose of their own accord, harmless when repeated.
+    /// Returns whether the command should be applied, and if so, marks it as applied. Number 0 denotes an
+    /// internal command, which is idempotent and always admitted.
     pub(crate) fn admit(&mut self, id: CommandId) -> bool {
         if id.number == 0 {
             return true;
@@ -47,12 +49,12 @@ impl DedupWindow {
             *window = MemberWindow::new(id.boot);
         }
         let is_new = window.admit(id.number);
-        // I13: whatever came of it, it is not admitted again.
+        // I13: whether or not the command was new, it is never admitted again.
         assert!(window.was_applied(id.number), "command {id:?} was admitted and is forgotten");
         is_new
     }
 
-    /// Whether the command with this id was applied, or comes too late to be.
+    /// Whether the command was already applied, or is too old to be applied.
     pub(crate) fn was_applied(&self, id: CommandId) -> bool {
         let Some(window) = self.by_member.get(&id.member).filter(|_| id.number > 0) else {
             return false;
@@ -65,7 +67,7 @@ impl DedupWindow {
         self.by_member.get(&member).map_or((0, 0), |window| (window.boot, window.highest))
     }
 
-    /// A member is gone: none of its commands counts any more, so nothing needs to be known of them.
+    /// Drops the window of a removed member, whose commands are ignored anyway.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.by_member.remove(&member);
     }
@@ -116,7 +118,7 @@ impl MemberWindow {
         number <= self.highest && (self.highest - number >= WINDOW || self.applied[byte] & bit != 0)
     }
 
-    /// Forgets the numbers that fall out of the window when it ends at `number`.
+    /// Slides the window to end at `number`, clearing the bits of the numbers that leave it.
     fn advance_to(&mut self, number: u64) {
         if number - self.highest >= WINDOW {
             self.applied.fill(0);
@@ -146,19 +148,19 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_command_is_admitted_once_in_whatever_order() {
+    fn duplicates_are_admitted_once_in_any_order() {
         let mut window = DedupWindow::default();
         for number in [3, 1, 2, 70_000, 69_999, 4_465] {
-            assert!(!window.was_applied(id(1, number)), "{number} is not there");
+            assert!(!window.was_applied(id(1, number)), "{number} is not applied");
             assert!(window.admit(id(1, number)), "{number} is new");
-            assert!(window.was_applied(id(1, number)), "{number} is there");
+            assert!(window.was_applied(id(1, number)), "{number} is applied");
             assert!(!window.admit(id(1, number)), "{number} is repeated");
         }
     }
 
-    /// Against a set of all numbers that there were.
+    /// Compares the window with a set of all numbers seen.
     #[test]
-    fn numbers_that_go_up_with_stragglers_behind_them_are_admitted_once_each() {
+    fn reordered_numbers_are_admitted_once() {
         let (mut random, mut window) = (Random(1), DedupWindow::default());
         let (mut seen, mut highest) = (BTreeSet::new(), 0_u64);
         for _ in 0..20_000 {
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_proposes_of_its_own_accord_is_never_taken_for_a_repeat() {
+    fn internal_commands_are_never_deduplicated() {
         let mut window = DedupWindow::default();
         for number in [1, 3 * WINDOW] {
             assert!(window.admit(id(1, number)));
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_member_that_is_gone_nothing_is_kept() {
+    fn forget_drops_member_window() {
         let mut window = DedupWindow::default();
         assert!(window.admit(id(1, 5)));
         window.forget(MemberId(1));
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fell_out_of_the_window_counts_as_applied() {
+    fn numbers_below_window_count_as_applied() {
         let mut window = DedupWindow::default();
         assert!(window.admit(id(1, WINDOW + 10)));
         assert!(window.was_applied(id(1, 10)));
@@ -203,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_boot_forgets_the_old_one_and_refuses_its_stragglers() {
+    fn new_boot_resets_window_and_rejects_old_commands() {
         let mut window = DedupWindow::default();
         assert!(window.admit(id(1, 5)));
         assert!(!window.was_applied(id(2, 5)));
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_far_jump_forgets_everything_below() {
+    fn large_jump_clears_window() {
         let mut window = DedupWindow::default();
         assert!(window.admit(id(1, 1)));
         assert!(window.admit(id(1, 1 + 3 * WINDOW)));
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_at_the_end_of_numbers_are_told_apart() {
+    fn window_works_near_u64_max() {
         let mut window = DedupWindow::default();
         assert!(window.admit(id(1, u64::MAX)));
         assert!(window.admit(id(1, u64::MAX - 1)));
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_of_what_cannot_follow_is_refused_by_itself() {
+    fn decode_rejects_count_exceeding_input() {
         let mut window = DedupWindow::default();
         window.admit(id(1, 1));
         let mut out = Vec::new();
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn it_survives_its_encoding() {
+    fn encoding_round_trips() {
         let mut window = DedupWindow::default();
         for number in [1, 2, 64, 65_535, 65_536, 100_000] {
             window.admit(id(3, number));

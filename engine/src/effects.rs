@@ -1,8 +1,9 @@
-//! What [`Engine::take_effects`](crate::engine::Engine::take_effects) asks its caller to do.
+//! The effects that [`Engine::take_effects`](crate::engine::Engine::take_effects) returns for its caller to
+//! carry out.
 //!
-//! The fields of [`Effects`] may be carried out in any order and concurrently. There are two ordering rules: the one in
-//! [`Persist`], and the one in [`SnapshotVerdict::Installed`]. If a write or a sync of the log fails, the process must
-//! exit and recover from its disk; no input reports that failure.
+//! The fields of [`Effects`] may be carried out in any order and concurrently. There are two ordering rules:
+//! the one in [`Persist`], and the one in [`SnapshotVerdict::Installed`]. If a write or a sync of the log
+//! fails, the process must exit and recover from its disk; no input reports that failure.
 
 use crate::ids::{MemberId, PersistId, RequestId};
 use crate::membership::Member;
@@ -18,7 +19,7 @@ use crate::state::TokenChange;
 use crate::time::Time;
 use crate::txn::{self, Unfinished};
 
-// Release b3f1ceb defined it here.
+// Re-exported because release b3f1ceb defined it in this module.
 pub use crate::watch::WatchEffects;
 
 /// The effects of one turn.
@@ -30,14 +31,16 @@ pub struct Effects {
     pub persist: Option<Persist>,
     /// Replies to clients.
     pub replies: Vec<(RequestId, Result<Reply, RequestError>)>,
-    /// Reads to evaluate and answer. Their views are immutable, so any thread can do that at any time.
+    /// Reads to evaluate and reply to. Their views are immutable, so any thread can evaluate them at any
+    /// time.
     pub reads: Vec<Read>,
     /// Responses for watch streams, in order within each stream.
     pub watch: WatchEffects,
-    /// A state to write to disk in the background, and to answer with `Input::CheckpointWritten`. At most one is
-    /// outstanding.
+    /// A state to write to disk in the background. Report completion with `Input::CheckpointWritten`. At most
+    /// one is outstanding.
     pub checkpoint: Option<Checkpoint>,
-    /// Snapshots to send in the background to members that lag behind the log. Answer each with `Input::SnapshotSent`.
+    /// Snapshots to send in the background to members that lag behind the log. Report the result of each with
+    /// `Input::SnapshotSent`.
     pub send_snapshots: Vec<OutgoingSnapshot>,
     /// One verdict for each `Input::SnapshotReceived`, in order.
     pub received: Vec<SnapshotVerdict>,
@@ -51,7 +54,8 @@ pub struct Effects {
     pub too_new: Option<TooNew>,
     /// The new membership, if it changed. The transport needs its peer URLs.
     pub members: Option<Vec<Member>>,
-    /// This member was removed from the cluster. The process must exit, and never start from this directory again.
+    /// This member was removed from the cluster. The process must exit, and never start from this directory
+    /// again.
     pub is_removed: bool,
     /// Compactions whose physical work began or ended, in order.
     pub compactions: Vec<CompactionStep>,
@@ -68,8 +72,9 @@ pub struct Effects {
     pub wake_at: Option<Time>,
 }
 
-/// This member lacks entries that it acknowledged, which Raft (§5.3) assumes to be durable. The leader never resends them,
-/// so the member cannot catch up, and its votes could elect a leader that lacks committed entries.
+/// This member lacks entries that it acknowledged, which Raft (§5.3) assumes to be durable. The leader never
+/// resends them, so the member cannot catch up, and its votes could elect a leader that lacks committed
+/// entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "acknowledged entries are missing from this member's WAL: leader {leader} expects entry {acknowledged}, but \
@@ -78,16 +83,16 @@ pub struct Effects {
     crate::raft::describe_loss(*acknowledged, *last_index)
 )]
 pub struct LogLost {
-    /// The leader whose heartbeats show the loss.
+    /// The leader whose heartbeat revealed the loss.
     pub leader: MemberId,
-    /// The last index that the leader assumes.
+    /// The last index that the leader recorded as acknowledged.
     pub acknowledged: u64,
     /// The last index in this member's log.
     pub last_index: u64,
 }
 
-/// This member's state differs from that of a majority of the voters, so it would serve wrong data. The cause is its
-/// memory, its disk or a bug.
+/// This member's state differs from that of a majority of the voters, so it would serve wrong data. The cause
+/// is its memory, its disk or a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this member's state has diverged from the cluster: its hash at entry {index} is {own:032x}, but {have} of \
@@ -116,7 +121,7 @@ pub enum CompactionStep {
         /// The store before the compaction. Holding it keeps the compacted versions in memory.
         before: View,
     },
-    /// The old versions below this revision are gone.
+    /// The old versions below this revision have been removed.
     Finished(i64),
 }
 
@@ -134,19 +139,21 @@ pub struct Installed {
 /// The engine's decision on a received snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotVerdict {
-    /// It replaces the state, and `persist` of the same effects records that. Its file must have its final name, durably,
-    /// before that write: a member cannot start from a record without its file, but ignores a file without a record.
+    /// The snapshot replaces the state, and `persist` in the same effects records this. The file must be
+    /// durably renamed to its final name before that write: a member cannot start from a record without its
+    /// file, but ignores a file without a record.
     Installed,
-    /// The state is at least as new. Delete the file.
+    /// The local state is at least as new. Delete the file.
     NotNeeded,
-    /// `Effects::refused` has the reason. Delete the file.
+    /// The snapshot was rejected, for the reason in `Effects::refused`. Delete the file.
     Refused,
 }
 
-/// Append these records, sync them, send `then_send`, then answer `Input::Persisted(id)`.
+/// Append these records, sync them, send `then_send`, and then report `Input::Persisted(id)`.
 ///
-/// Persists are appended in order of `id`; several may share one fsync. `then_send` must not leave this member
-/// before the records are durable (I4): it holds the votes and acknowledgements that peers will count (Raft §5.1).
+/// Persists are appended in order of `id`; several may share one fsync. `then_send` must not leave this
+/// member before the records are durable (I4): it holds the votes and acknowledgements that peers will count
+/// (Raft §5.1).
 #[derive(Debug, PartialEq)]
 pub struct Persist {
     /// Increases by one with each write.
@@ -160,7 +167,7 @@ pub struct Persist {
 /// One read, ready to be evaluated.
 #[derive(Debug, PartialEq)]
 pub struct Read {
-    /// The request to answer.
+    /// The request to reply to.
     pub id: RequestId,
     /// The store to read.
     pub view: View,
@@ -196,7 +203,8 @@ impl Read {
         })
     }
 
-    /// The memory for the records that `evaluate` finds. With `scans`, ranges in key order take none.
+    /// The memory needed for the records that `evaluate` returns. With `scans`, ranges in key order need
+    /// none.
     #[doc(hidden)]
     pub fn listing_bytes(&self, scans: bool) -> ListingBytes {
         let of_range = |range| self.view.listing_bytes(range, scans);
@@ -238,12 +246,12 @@ impl Read {
     }
 }
 
-/// What can be read from a view.
+/// A query that can be evaluated against a view.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadQuery {
     /// A Range.
     Range(RangeRequest),
-    /// A transaction of nothing but ranges.
+    /// A read-only transaction.
     Txn(Txn),
     /// The large ranges of a writing transaction. `Read::view` is the store after that transaction.
     Rest(Unfinished),

@@ -1,8 +1,9 @@
 //! The engine: one member's control flow, from events to output.
 //!
-//! The server works in *turns*. It passes a batch of events to `handle`, and then calls `poll` once. That runs the
-//! timers, hands new commands to Raft, applies committed entries, and returns what the server must do. The requests of
-//! one turn share one log entry, one read-index round and one WAL write, which is all there is to group commit.
+//! The server works in *turns*. It passes a batch of events to `handle`, and then calls `poll` once. `poll`
+//! runs the timers, proposes new commands to Raft, applies committed entries, and returns the work for the
+//! server. The requests of one turn share one log entry, one read-index round and one WAL write; this is how
+//! group commit is implemented.
 //!
 //! ```text
 //!   Request ──► requests ──┬─ command ─► proposals ─► raft ─ committed ─► applying ─► replies, watches
@@ -11,8 +12,9 @@
 //!   Storage ──► storage ───── values, files ───────────────────────────────────┘
 //! ```
 //!
-//! There are three kinds of state. Replicated state (`state`) changes only by applying entries or installing a snapshot.
-//! Leader-local state (`deadlines`, `auto_compaction`) is rebuilt after an election. Everything else is member-local.
+//! There are three kinds of state. Replicated state (`state`) changes only by applying entries or installing
+//! a snapshot. Leader-local state (`deadlines`, `auto_compaction`) is rebuilt after an election. Everything
+//! else is member-local.
 
 mod admission;
 mod applying;
@@ -94,15 +96,16 @@ pub use state_replay::apply_offline;
 pub use state_replay::{Replayed, StateReplay, StateReplayError};
 pub use status::Status;
 
-/// What etcd adds to the largest request for its framing. Above that sum, the events of one revision are split into
-/// several responses for clients that accept fragments.
+/// The framing overhead that etcd adds to the maximum request size. Above that sum, the events of one
+/// revision are split into several responses for clients that accept fragments.
 const FRAGMENT_OVERHEAD_BYTES: usize = 512 * 1024;
 const _: () = assert!(DRAINED_BYTES_DUE < FRAGMENT_OVERHEAD_BYTES, "a full stream would never be drained");
 
-/// What a data directory held when the member started.
+/// The data recovered from a member's data directory at startup.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The state of the newest snapshot, which a `StateReplay` may have advanced. A new member has its cluster's first state.
+    /// The state of the newest snapshot, which a `StateReplay` may have advanced. A new member has its
+    /// cluster's initial state.
     pub state: State,
     /// The position of that state in the log.
     pub meta: SnapshotMeta,
@@ -124,7 +127,7 @@ pub struct Engine {
     deadlines: Deadlines,
     /// Present while a restored cluster holds its leases.
     standby: Option<Standby>,
-    /// The gate's phase after the last entry, to notice a change.
+    /// The gate's phase after the last applied entry, used to detect changes.
     phase: Phase,
     auto_compaction: AutoCompactor,
     watches: Hub,
@@ -185,7 +188,8 @@ struct Backoff {
 /// The server's interface (`crate::interface`).
 #[doc(hidden)]
 impl Engine {
-    /// Starts a member from what its disk holds. `replayed` is present if a `StateReplay` produced `recovered`.
+    /// Starts a member from its recovered data. `replayed` is present if a `StateReplay` produced
+    /// `recovered`.
     #[expect(clippy::too_many_lines, reason = "most of it is the list of fields")]
     pub fn start(
         mut config: Config,
@@ -200,7 +204,7 @@ impl Engine {
         witness::configure(&mut config);
         let mut random = Random::new(seed);
         let mut raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
-        // With the member and its boot, because a test may give all its engines one seed.
+        // Mix in the member ID and boot count, because a test may give all its engines the same seed.
         let process = config.member.0 ^ u64::from(config.boot).rotate_left(32);
         let process = u128::from(seed) << 64 | u128::from(process);
         raft.identify_epochs((process, |process, term| EpochId::derive(process, term).to_entry()));
@@ -293,7 +297,7 @@ impl Engine {
         }
     }
 
-    /// Ends the turn, and returns what the server must do.
+    /// Ends the turn, and returns the work for the server.
     pub fn poll(&mut self) -> Output {
         self.run_timers();
         self.note_leadership();
@@ -401,7 +405,7 @@ impl Engine {
         }
     }
 
-    /// A message from this member to `to`.
+    /// Builds a message from this member to `to`.
     fn address(&self, to: MemberId, body: PeerBody) -> PeerMessage {
         PeerMessage {
             from: self.config.member,
@@ -417,14 +421,14 @@ impl Engine {
         self.effects.send.push(message);
     }
 
-    /// Answers a pending request, unless it was abandoned.
+    /// Replies to a pending request, unless it was abandoned.
     fn reply(&mut self, id: RequestId, answer: Result<Response, RequestError>) {
         if let Some(answer) = self.pending.answer(id, answer) {
             self.push_reply(id, answer);
         }
     }
 
-    /// Answers a request that is not in `pending`.
+    /// Replies to a request that is not in `pending`.
     fn push_reply(&mut self, id: RequestId, answer: Result<Response, RequestError>) {
         self.push_reply_at(id, answer, self.state.mvcc.revision());
     }

@@ -1,9 +1,9 @@
 //! etcd's on-disk representation of the state, which its hashes and snapshot files are built from.
 //!
-//! etcd's database is a bbolt file with one bucket for each part of the state: `key_bucket` has every version of every key,
-//! `users` the three auth buckets, and `small_buckets` the rest except leases. `export` and `import` convert between a state
-//! and such a file. `hash_kv` hashes the versions and `file_hash` all buckets. `log` reads etcd's WAL.
-//! `metadata` and `rewrite` roll a file forward, for point-in-time restore.
+//! etcd's database is a bbolt file with one bucket for each part of the state: `key_bucket` has every version
+//! of every key, `users` the three auth buckets, and `small_buckets` the rest except leases. `export` and
+//! `import` convert between a state and such a file. `hash_kv` hashes the versions and `file_hash` all
+//! buckets. `log` reads etcd's WAL. `metadata` and `rewrite` roll a file forward, for point-in-time restore.
 
 mod compaction;
 mod crc;
@@ -39,5 +39,5 @@ pub use value_lookup::ValueLookup;
 #[doc(hidden)]
 pub use value_pass::ValuePass;
 
-/// Of a bucket: key and value.
+/// A key-value pair in a bucket.
 type Entry = (Vec<u8>, Vec<u8>);

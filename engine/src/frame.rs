@@ -1,16 +1,16 @@
-//! What travels between members: one message in one frame.
+//! The wire format of peer messages, with one message per frame.
 //!
 //! ```text
 //!   magic  version  cluster  from  from incarnation  to  to incarnation  kind  body ...  CRC32C of all before
 //! ```
 //!
-//! A frame says whose it is before it says anything else, so that a member of another cluster, a directory that
-//! was copied, or a release with another format is named in an error instead of being believed. Whether the
-//! incarnations are the right ones is the engine's to know; everything else is checked here. The checksum is not
-//! TLS's work done twice: it covers the way from encoder to decoder, the sender's memory and queues included.
+//! A frame begins with its format and origin, so that a message from another cluster, a copied data directory
+//! or a release with another format produces a specific error instead of being accepted. The engine validates
+//! the incarnations; everything else is checked here. The checksum is not redundant with TLS: it protects the
+//! whole path from encoder to decoder, including the sender's memory and queues.
 //!
-//! Decoding any bytes whatsoever neither panics nor allocates more than a small multiple of their length.
-//! Byte by byte in docs/data-format.md.
+//! Decoding arbitrary bytes never panics, and allocates at most a small multiple of their length. See
+//! docs/data-format.md for the byte layout.
 
 mod lease;
 mod raft;
@@ -33,57 +33,58 @@ pub const VERSION: u32 = 1;
 
 const CRC_BYTES: usize = 4;
 
-/// Why a frame was not believed. The connection it came on is of no use any more.
+/// Why a frame was rejected. The connection that delivered it is no longer usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Not a frame at all: another protocol on this port, or a stream out of step.
+    /// Not a frame: the peer speaks another protocol on this port, or the stream is out of sync.
     #[error("not a peer frame: magic {MAGIC:#010x} expected, {found:#010x} found")]
     Magic {
-        /// Instead of the magic.
+        /// The value found in place of the magic number.
         found: u32,
     },
-    /// A member of a release with another format.
+    /// The sender runs a release with another format.
     #[error("unsupported peer frame format {found}: this release uses format {VERSION}")]
     Version {
-        /// Instead of `VERSION`.
+        /// The frame's format version.
         found: u32,
     },
-    /// Bytes changed on the way.
+    /// The frame was corrupted in transit.
     #[error("peer frame checksum mismatch: {expected:#010x} expected, {found:#010x} computed")]
     Checksum {
-        /// As the frame says.
+        /// The checksum stored in the frame.
         expected: u32,
-        /// As computed.
+        /// The computed checksum.
         found: u32,
     },
-    /// A member of another cluster: a wrong `--initial-cluster` or `--initial-cluster-token` at one of the two.
+    /// The sender belongs to another cluster. One of the two members has a wrong `--initial-cluster` or
+    /// `--initial-cluster-token`.
     #[error(
         "member {from} belongs to cluster {found}, but this member belongs to cluster {expected}; see docs/clustering.md#different-cluster-ids"
     )]
     Cluster {
-        /// This member's.
+        /// This member's cluster ID.
         expected: ClusterId,
-        /// The sender's.
+        /// The sender's cluster ID.
         found: ClusterId,
         /// The sender.
         from: MemberId,
     },
-    /// Meant for another member: a peer URL that leads to the wrong one.
+    /// The frame is addressed to another member, because a peer URL points to the wrong one.
     #[error("member {from} addressed member {found}, but this is member {expected}")]
     Addressee {
         /// This member.
         expected: MemberId,
-        /// Whom it was meant for.
+        /// The intended recipient.
         found: MemberId,
         /// The sender.
         from: MemberId,
     },
-    /// The fields do not add up to a message.
+    /// The fields do not form a valid message.
     #[error("malformed peer frame: {0}")]
     Malformed(#[from] DecodeError),
 }
 
-/// One message as bytes. `cluster` is the sender's.
+/// Encodes a message as a frame. `cluster` is the sender's cluster ID.
 pub fn encode(message: &PeerMessage, cluster: ClusterId) -> Vec<u8> {
     let mut out = Vec::with_capacity(size_hint(message));
     append(&mut out, message, cluster);
@@ -96,7 +97,7 @@ pub fn size_hint(message: &PeerMessage) -> usize {
     128 + body_bytes(&message.body)
 }
 
-/// Like `encode`, at the end of a buffer.
+/// Like `encode`, but appends the frame to a buffer.
 #[doc(hidden)]
 pub fn append(out: &mut Vec<u8>, message: &PeerMessage, cluster: ClusterId) {
     let start = out.len();
@@ -113,11 +114,11 @@ pub fn append(out: &mut Vec<u8>, message: &PeerMessage, cluster: ClusterId) {
     out.put_u32_field(checksum);
 }
 
-/// One message from bytes, if it is whole, of this cluster and for `me`.
+/// Decodes a frame, and checks that it is intact, from this cluster and addressed to `me`.
 ///
 /// # Errors
-/// Any bytes that `encode` does not write for this cluster and addressee; the first thing that is wrong, in the
-/// order of the layout, so that another format is named before its checksum is looked for.
+/// Fails for any input that `encode` would not produce for this cluster and recipient. The first problem in
+/// layout order is returned, so an unsupported format is reported before a checksum mismatch.
 pub fn decode(bytes: Bytes, cluster: ClusterId, me: MemberId) -> Result<PeerMessage, FrameError> {
     let mut head = Decoder::new(bytes.clone());
     let magic = head.u32("magic")?;
@@ -139,10 +140,10 @@ pub fn decode(bytes: Bytes, cluster: ClusterId, me: MemberId) -> Result<PeerMess
     decode_checked(Decoder::new(bytes.slice(8..length)), cluster, me)
 }
 
-/// The recipient's incarnation as the start of a frame states it, if it does. Nothing is verified.
+/// Reads the recipient's incarnation from the start of a frame, if present, without validating the frame.
 #[doc(hidden)]
 pub fn recipient_incarnation(start: &[u8]) -> Option<Incarnation> {
-    // After the magic, the version, the cluster, the sender, its incarnation and the recipient.
+    // Skip the magic, version, cluster, sender, sender's incarnation and recipient.
     let &[is_known, incarnation @ ..] = start.get(40..)?.first_chunk::<9>()?;
     (is_known == 1).then_some(Incarnation(u64::from_le_bytes(incarnation)))
 }
@@ -169,7 +170,7 @@ fn decode_checked(mut decoder: Decoder, cluster: ClusterId, me: MemberId) -> Res
     Ok(PeerMessage { from, from_incarnation, to, to_incarnation, body })
 }
 
-/// About how much `put_body` will write, so that a large frame is not copied while it grows.
+/// Estimates the size of `put_body`'s output, so that a large frame is not reallocated as it grows.
 fn body_bytes(body: &PeerBody) -> usize {
     match body {
         PeerBody::Raft(message) => 128 + message.entries.iter().map(fields::entry_bytes).sum::<usize>(),
@@ -239,7 +240,8 @@ fn body(decoder: &mut Decoder) -> Result<PeerBody, DecodeError> {
         1 => Ok(PeerBody::Raft(raft(decoder)?)),
         2 => {
             let count = decoder.count("forwarded commands", 4)?;
-            // Copied: a command waits in the leader's queue while the rest of the frame is long gone.
+            // Copy each command, because it may stay in the leader's queue long after the rest of the frame
+            // is freed.
             let commands = (0..count).map(|_| decoder.bytes("forwarded command").map(fields::owned));
             Ok(PeerBody::Forward(commands.collect::<Result<_, _>>()?))
         }

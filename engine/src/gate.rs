@@ -1,8 +1,8 @@
-//! The *gate*: the replicated value that says who may change a cluster's keys and leases during a cutover
+//! The *gate*: the replicated value that controls who may change a cluster's keys and leases during a cutover
 //! (docs/migration.md#cutover). Not a stable API.
 //!
-//! The released commands and the snapshot header cannot grow, so a gate travels in them as an alarm with a reserved member ID
-//! (docs/data-format.md#gate).
+//! The released command and snapshot header formats cannot be extended, so they encode a gate as an alarm
+//! with a reserved member ID (docs/data-format.md#gate).
 
 use crate::ids::{ClusterId, MemberId};
 use crate::request::{Alarm, AlarmKind, RequestError};
@@ -15,15 +15,15 @@ const GATE_TAG: u64 = 0xdecd_6a7e;
 const FENCE_TAG: u64 = 0xfe0c;
 const FENCE_CLUSTER_MASK: u64 = (1 << 18) - 1;
 
-/// Who may write.
+/// Controls which clients may write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Applications, as in any cluster.
+    /// Applications may write, as in any cluster.
     #[default]
     Open = 0,
-    /// Only the replay of another cluster's revisions. No lease expires.
+    /// Only the replay of another cluster's revisions may write. Leases do not expire.
     Shadow = 1,
-    /// Nobody, while a switch back drains this cluster. No lease expires.
+    /// All writes are rejected while a switch back drains this cluster. Leases do not expire.
     Closed = 2,
 }
 
@@ -34,12 +34,13 @@ impl Phase {
     }
 }
 
-/// A phase, and the number of changes so far. Each run of `detcd migrate` begins with a change, which supersedes earlier runs.
+/// A phase, and the number of changes so far. Each run of `detcd migrate` begins with a change, which
+/// supersedes earlier runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gate {
-    /// Who may write.
+    /// The current phase.
     pub phase: Phase,
-    /// 0 in a cluster that has never had a part in a cutover.
+    /// 0 in a cluster that has never taken part in a cutover.
     pub attempt: u32,
 }
 
@@ -50,12 +51,13 @@ pub enum AddressUse {
     Release,
     /// Binds them, so that etcd cannot, and accepts no connection.
     Hold,
-    /// Serves clients there.
+    /// Serves clients on them.
     Serve,
 }
 
 impl Gate {
-    /// The error for a request that the phase excludes. The engine has no other use for it, and the server replaces its text.
+    /// The error for a request that the phase excludes. The engine has no other use for it, and the server
+    /// replaces its text.
     pub const REJECTION: RequestError = RequestError::NotSupportedForLearner;
 
     /// The gate after one change to this phase.
@@ -69,7 +71,8 @@ impl Gate {
         self.phase == Phase::Open
     }
 
-    /// `is_requested`: the cutover of the current attempt wants the addresses.
+    /// How to use the addresses in this phase. `is_requested` is whether the current cutover attempt has
+    /// requested them.
     pub fn address_use(self, is_requested: bool) -> AddressUse {
         match self.phase {
             Phase::Open => AddressUse::Serve,
@@ -78,25 +81,28 @@ impl Gate {
         }
     }
 
-    /// Raising this alarm sets the gate, if that is the `next` of the current one. The response has the resulting gate.
+    /// Encodes the gate as an alarm. Raising the alarm sets the gate, provided that it is the `next` of the
+    /// current one. The response contains the resulting gate.
     pub fn to_alarm(self) -> Alarm {
         let low_bits = (self.phase as u64) << ATTEMPT_BITS | u64::from(self.attempt) & ATTEMPT_MASK;
         Alarm { kind: AlarmKind::Corrupt, member: MemberId(GATE_TAG << 32 | low_bits) }
     }
 
-    /// `None` for a real alarm.
+    /// Decodes a gate from an alarm. Returns `None` for a real alarm.
     pub fn of_alarm(Alarm { kind, member: MemberId(id) }: Alarm) -> Option<Gate> {
         let phase = Phase::of_number(id as u32 >> ATTEMPT_BITS)?;
         (kind == AlarmKind::Corrupt && id >> 32 == GATE_TAG)
             .then_some(Gate { phase, attempt: (id & ATTEMPT_MASK) as u32 })
     }
 
-    /// The member ID of the CORRUPT alarm with which this attempt fences etcd. `cluster` is the one that has the gate.
+    /// The member ID of the CORRUPT alarm with which this attempt fences etcd. `cluster` is the one that has
+    /// the gate.
     pub fn fence(self, cluster: ClusterId) -> u64 {
         FENCE_TAG << 48 | (cluster.0 & FENCE_CLUSTER_MASK) << ATTEMPT_BITS | u64::from(self.attempt)
     }
 
-    /// Whether an earlier attempt of the same cluster has raised the alarm with this member ID. Only those may be disarmed.
+    /// Whether an earlier attempt of the same cluster has raised the alarm with this member ID. Only those
+    /// may be disarmed.
     pub fn supersedes_fence(self, cluster: ClusterId, id: u64) -> bool {
         (Gate::default().fence(cluster)..self.fence(cluster)).contains(&id)
     }
@@ -107,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_form_does_not_change() {
+    fn gate_encoding_is_stable() {
         for (phase, attempt, id) in [
             (Phase::Open, 2, 0xdecd_6a7e_0000_0002),
             (Phase::Shadow, 1, 0xdecd_6a7e_4000_0001),

@@ -1,8 +1,9 @@
 //! Identifies a committed log without its entries, and compares two such logs. Not a stable API.
 //!
-//! Raft identifies a log by the index and the term of its last entry. That fails once a directory has been copied, lost or
-//! restored, because two leaders can then have one term. Each leader therefore puts a random ID in its first entry, which begins an
-//! *epoch*. Only that process appends in its epoch, so logs that are in the same epoch at an index are equal up to that index.
+//! Raft identifies a log by the index and term of its last entry. That is insufficient once a data directory
+//! has been copied, lost or restored, because two leaders can then share a term. Each leader therefore puts a
+//! random ID in its first entry, which begins an *epoch*. Only that process appends in its epoch, so logs
+//! that are in the same epoch at an index are equal up to that index.
 //!
 //! ```text
 //!   index   2    5         9     12
@@ -11,7 +12,8 @@
 //!                     7
 //! ```
 //!
-//! A history follows from the log, so it is not part of the state hash. Members may know different parts of it.
+//! A history is derived from the log, so it is not part of the state hash. Members may hold different parts
+//! of it.
 
 #[cfg(test)]
 mod tests;
@@ -27,16 +29,16 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use twox_hash::XxHash3_128;
 
-/// Begins every message that reports a fork.
+/// The prefix of every message that reports a fork.
 pub const FORK_PREFIX: &str = "the cluster has two histories";
 /// The index of the empty state, with which every log begins.
 pub(crate) const FIRST_INDEX: u64 = 1;
 /// Older epochs are dropped. This bounds a history at 24 KiB.
 const EPOCHS_MAX: usize = 1024;
-/// In the encoding of an epoch's ID.
+/// Marks `Epoch::is_chosen` in an encoded epoch ID.
 const CHOSEN_BIT: u64 = 1 << 63;
 
-/// A positive number of 63 bits.
+/// A positive 63-bit number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochId(NonZeroU64);
 
@@ -54,7 +56,8 @@ impl EpochId {
         self.0.get()
     }
 
-    /// The data of a leader's first entry. It has the attributes of member 0, which releases before 0.1.2 apply without effect.
+    /// The data of a leader's first entry. It sets the attributes of member 0, which is a no-op for releases
+    /// before 0.1.2.
     pub(crate) fn to_entry(self) -> Bytes {
         let command = Command::Attributes(MemberAttributes {
             id: MemberId(0),
@@ -75,7 +78,7 @@ impl EpochId {
         EpochId::from_number(attributes.incarnation.0).filter(|_| attributes.id == MemberId(0))
     }
 
-    /// Only call it for the first entry of a term, because it decodes the entry.
+    /// Decodes the entry to find its epoch ID, so call it only for the first entry of a term.
     pub(crate) fn in_entry(entry: &LogEntry) -> Option<EpochId> {
         EpochId::in_proposals(&command::decode_entry(entry.data.clone()).ok()?)
     }
@@ -87,9 +90,9 @@ struct Epoch {
     /// The oldest epoch of a history may have begun earlier.
     first_index: u64,
     term: u64,
-    /// `None` if a release before 0.1.2 has written the epoch or stored its beginning, and on a witness.
+    /// `None` on a witness, or if a release before 0.1.2 wrote the epoch or stored its beginning.
     id: Option<EpochId>,
-    /// An operator has begun it, by a restore or a recovery.
+    /// An operator started this epoch with a restore or a recovery.
     is_chosen: bool,
 }
 
@@ -106,7 +109,7 @@ impl Epoch {
 /// The newest epochs of a committed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// At least one, ascending by index and by term.
+    /// Non-empty, and sorted by index and by term.
     epochs: Arc<Vec<Epoch>>,
     last_index: u64,
 }
@@ -125,7 +128,7 @@ pub enum Relation {
 }
 
 impl Relation {
-    /// Where each history has an entry that the other lacks.
+    /// An index at which each history has an entry that the other lacks.
     pub fn fork_index(self) -> Option<u64> {
         match self {
             Relation::Fork(index) => Some(index),
@@ -136,7 +139,7 @@ impl Relation {
 }
 
 impl History {
-    /// Of a log of which only the last index and term are known.
+    /// The history of a log of which only the last index and term are known.
     pub fn ending_at(position: (u64, u64)) -> History {
         History::ending_in(position, None)
     }
@@ -146,7 +149,7 @@ impl History {
         History { epochs: Arc::new(vec![epoch]), last_index: index }
     }
 
-    /// Of a restored state. Members that restore the same state get the same history.
+    /// The history of a restored state. Members that restore the same state get the same history.
     pub(crate) fn restored_at((index, term): (u64, u64), state_hash: u128) -> History {
         let id = Some(EpochId::derive(state_hash, term));
         let epoch = Epoch { first_index: index, term, id, is_chosen: true };
@@ -166,7 +169,7 @@ impl History {
         (self.last_index, self.last().term)
     }
 
-    /// Adds the next entry. `id` counts only in the first entry of a term.
+    /// Adds the next entry. `id` is used only for the first entry of a term.
     pub(crate) fn push(&mut self, term: u64, id: Option<EpochId>) {
         self.last_index += 1;
         if term != self.last().term {
@@ -174,7 +177,7 @@ impl History {
         }
     }
 
-    /// Continues with the state that a recovery has produced at this position.
+    /// Starts a new epoch for the state that a recovery produced at this position.
     pub(crate) fn recover_at(&mut self, (index, term): (u64, u64), state_hash: u128) {
         let id = Some(EpochId::derive(state_hash, term));
         self.begin(Epoch { first_index: self.last_index + 1, term, id, is_chosen: true });
@@ -190,7 +193,7 @@ impl History {
         epochs.push(epoch);
     }
 
-    /// With those of the entries that continue it.
+    /// Extends the history with those of `entries` that continue it.
     #[must_use]
     pub fn followed_by<'a>(mut self, entries: impl IntoIterator<Item = &'a LogEntry>) -> History {
         for entry in entries {
@@ -202,7 +205,8 @@ impl History {
         self
     }
 
-    /// With the ID of its last term, if that is missing here and another part of the same history has it.
+    /// Fills in the missing epoch ID of the last term from `parts`, which are other parts of the same
+    /// history.
     #[must_use]
     pub fn identified_by(&self, parts: &[History]) -> History {
         let id = parts.iter().find_map(|part| part.id_of(self.last().term));
@@ -217,7 +221,7 @@ impl History {
         self.epochs[self.epochs.binary_search_by_key(&term, |epoch| epoch.term).ok()?].id
     }
 
-    /// The result does not depend on the order of the two.
+    /// Compares two histories. The result is symmetric.
     pub fn compare(&self, other: &History) -> Relation {
         let end = self.last_index.min(other.last_index);
         // Every history begins with the empty state.
@@ -246,12 +250,12 @@ impl History {
             .any(|epoch| epoch.id.is_some() && other.id_of(epoch.term) == epoch.id)
     }
 
-    /// Whether a restore or a recovery has begun an epoch after this index.
+    /// Whether a restore or a recovery started an epoch after this index.
     pub fn was_chosen_after(&self, index: u64) -> bool {
         self.epochs.iter().any(|epoch| epoch.is_chosen && epoch.first_index > index)
     }
 
-    /// Whether a recovery has jumped over this index, so that an entry there is of another history.
+    /// Whether a recovery skipped this index, so that any entry there belongs to another history.
     pub(crate) fn has_skipped(&self, index: u64) -> bool {
         [index, index + 1].into_iter().all(|index| self.epoch_at(index).is_some_and(|epoch| epoch.is_chosen))
     }
@@ -261,7 +265,7 @@ impl History {
         self.last().is_chosen
     }
 
-    /// Whether it is known to have begun empty, and to have had no recovery.
+    /// Whether the log is known to have started from an empty state, with no recovery since.
     pub(crate) fn was_founded(&self) -> bool {
         self.epochs[0].first_index == FIRST_INDEX && !self.was_chosen_after(0)
     }
@@ -271,7 +275,7 @@ impl History {
         self.epochs.len() == EPOCHS_MAX
     }
 
-    /// Whether it says no more than a log position.
+    /// Whether the history holds no information beyond a log position.
     pub(crate) fn is_only_position(&self) -> bool {
         *self == History::ending_at(self.position())
     }
@@ -308,7 +312,7 @@ impl History {
     }
 
     /// # Errors
-    /// The bytes are not a history. Those of a release that sends none are empty.
+    /// The bytes are not a valid history. This includes the empty input from a release that sends none.
     pub fn decode(bytes: Bytes) -> Result<History, DecodeError> {
         let history = match bytes.as_chunks() {
             (numbers, []) if numbers.len() <= 1 + 3 * EPOCHS_MAX => {

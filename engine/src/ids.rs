@@ -1,15 +1,16 @@
-//! Who and what: the identities that cross the engine's boundary.
+//! The ID types of the engine's interface.
 //!
-//! `index` and `term` are raft's and stay plain `u64`, always so named; `revision` is the store's and is an `i64`,
-//! as in etcd's API. Everything that merely *names* something is a type of its own here.
+//! Raft's `index` and `term` are plain `u64`s and always use those names. The store's `revision` is an `i64`,
+//! as in etcd's API. Every identifier is a newtype defined here.
 
 use std::fmt;
 
-/// A member of the cluster. Never reused; printed as etcd prints it, in hex without a prefix.
+/// A member's ID. Never reused. Printed in hex without a prefix, as in etcd.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
-/// A witness is recognized by the first 40 bits of its ID. The role therefore never changes, and is known wherever the ID is.
+/// A witness is identified by the first 40 bits of its ID. The role therefore never changes, and can be
+/// derived from the ID alone.
 #[doc(hidden)]
 impl MemberId {
     const WITNESS_PREFIX: u64 = 0xeeee_eeee_ee00_0000;
@@ -25,63 +26,66 @@ impl MemberId {
     }
 }
 
-/// A cluster: the hash of its first members and its token (etcd's SHA-1 rule, see `membership`).
+/// A cluster's ID: a hash of its initial members and its token (etcd's SHA-1 scheme, see `membership`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
-/// Which data directory of a member it is. Drawn once when the directory is made, so that a member whose disk was wiped
-/// cannot vote under its old name: its peers know the old incarnation (raft, figure 2: votes are persistent).
+/// Identifies a member's data directory. Chosen at random when the directory is created, so that a member
+/// whose disk was wiped cannot vote under its old ID: its peers have recorded the old incarnation. Raft
+/// requires votes to be persistent (figure 2).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
-/// A lease. Chosen by the client, or by the receiving member where the client gave 0. May be negative, as in etcd.
+/// A lease's ID. Chosen by the client, or by the receiving member if the client passed 0. May be negative, as
+/// in etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
-/// One grant of a lease. A client may have an id granted again once its lease has ended; a command that was proposed
-/// for the first lease must not change the second.
+/// Identifies one grant of a lease. A client may reuse an ID after its lease has ended, and a command that
+/// was proposed for the first lease must not affect the second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
-    /// What clients call the lease.
+    /// The lease ID that clients use.
     pub lease: LeaseId,
-    /// Counts the cluster's grants, from 1; no number is used twice.
+    /// The grant's cluster-wide sequence number, starting at 1. Never reused.
     pub number: u64,
 }
 
-/// One request of one client, unique in the cluster for ever: the member that received it, how often that member
-/// had started by then (kept on its disk), and a counter.
+/// Uniquely identifies a client request for the lifetime of the cluster. It consists of the receiving member,
+/// that member's boot count (which is stored on its disk), and a counter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
     /// The member that received the request from its client.
     pub member: MemberId,
-    /// That member's count of starts.
+    /// That member's boot count.
     pub boot: u32,
     /// Positive, and increases within a boot.
     pub counter: u64,
 }
 
-/// One command of one member, unique in the cluster for ever but for number 0. It travels inside the log entry, so
-/// that a command forwarded twice is applied once. Commands are numbered apart from requests: most requests read, and
-/// the memory of what was applied, counted in commands, should not fade by that.
+/// Uniquely identifies a command for the lifetime of the cluster, unless its number is 0. It is stored in the
+/// log entry, so that a command forwarded twice is applied once. Commands are numbered separately from
+/// requests, because most requests are reads, which should not advance the dedup window.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId {
-    /// The member that made it.
+    /// The member that created the command.
     pub member: MemberId,
-    /// That member's count of starts.
+    /// That member's boot count.
     pub boot: u32,
-    /// Increases within a boot. 0 for what a member proposes without a client, whose outcome nobody waits for.
+    /// Increases within a boot. 0 for internal commands, which no client waits for.
     pub number: u64,
 }
 
-/// One gRPC watch stream of one client of this member. Never leaves the member; chosen by the shell.
+/// Identifies a client's gRPC watch stream. Assigned by the server, and local to this member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// One watcher within its stream. −1 answers rejected watches and stream-wide progress, as in etcd.
+/// Identifies a watcher within its stream. As in etcd, responses use −1 for rejected watches and stream-wide
+/// progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub i64);
 
-/// One thing to persist. Counts up; persisting one means that all before it are persisted.
+/// The sequence number of a WAL write. Once a write is persisted, so are all earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PersistId(pub u64);
 
@@ -119,9 +123,9 @@ impl fmt::Debug for CommandId {
 mod tests {
     use super::*;
 
-    /// As logs and errors have them.
+    /// Logs and error messages use this format.
     #[test]
-    fn ids_are_written_in_parts() {
+    fn ids_are_formatted_with_dots() {
         let member = MemberId(0x8e9e_05c5_2164_694d);
         let request = RequestId { member, boot: 2, counter: 30 };
         assert_eq!(request.to_string(), "8e9e05c52164694d.2.30");

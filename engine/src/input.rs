@@ -5,13 +5,14 @@ use crate::peer_message::PeerMessage;
 use crate::request::{Caller, Request, RequestError};
 use crate::snapshot::ReceivedSnapshot;
 
-// Release b3f1ceb defined these here.
+// Re-exported because release b3f1ceb defined them in this module.
 pub use crate::watch::{WatchCreate, WatchInput};
 
 /// A request, a message, or the result of an effect.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// A client's request. Unless it is abandoned, it gets exactly one answer in `Effects::replies` or `Effects::reads`.
+    /// A client's request. Unless it is abandoned, it gets exactly one response, through `Effects::replies`
+    /// or `Effects::reads`.
     Request {
         /// Assigned by the caller, with a counter that increases within each boot.
         id: RequestId,
@@ -42,16 +43,17 @@ pub enum Input {
         /// The index of its last entry.
         index: u64,
     },
-    /// The checkpoint was not written, for example because the disk is full. The engine asks again later.
+    /// The checkpoint was not written, for example because the disk is full. The engine retries later.
     CheckpointAbandoned,
-    /// Requests this many checkpoints in a row, however short the log is. Each replaces the oldest one on disk and the log
-    /// before it.
+    /// Requests this many checkpoints in a row, however short the log is. Each replaces the oldest one on
+    /// disk and the log before it.
     CheckpointsWanted(u8),
-    /// Whether the disk has room for the log to grow. The engine assumes that it has until told otherwise.
+    /// Whether the disk has room for the log to grow. Initially assumed to be true.
     LogRoom(bool),
     /// This write and all earlier ones are durable.
     Persisted(PersistId),
-    /// A watch stream was opened, changed, drained or closed. Watchers that it creates are anonymous; see `WatchAs`.
+    /// A watch stream was opened, changed, drained or closed. Watchers that it creates are anonymous; see
+    /// `WatchAs`.
     Watch(StreamId, WatchInput),
     /// A watch stream creates a watcher for this caller, or for a client whose credentials were rejected.
     WatchAs(StreamId, Result<Caller, RequestError>, WatchCreate),

@@ -1,7 +1,8 @@
-//! The server's interface to the engine: [`Event`]s go in through `Engine::handle`, and [`Output`] comes out of
-//! `Engine::poll`. Not a stable API.
+//! The server's interface to the engine: `Engine::handle` takes [`Event`]s, and `Engine::poll` returns an
+//! [`Output`]. Not a stable API.
 //!
-//! [`Input`] and [`Effects`] are released types that cannot grow, so these types contain them. Anything new goes here.
+//! [`Input`] and [`Effects`] are released types that cannot be extended, so these types wrap them. Add new
+//! inputs and outputs here.
 
 use crate::effects::Effects;
 use crate::ids::{CommandId, MemberId};
@@ -13,13 +14,14 @@ use crate::txn::Evaluation;
 
 pub use crate::cluster::{DiskWork, Evidence, Handover, HandoverCause, Health, Rejection};
 
-/// How an engine starts, besides its `Config`.
+/// Startup options in addition to `Config`.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Setup {
     /// The shares of the memory budget.
     pub limits: Limits,
-    /// Whether the server answers `Job::ReadLog`. Otherwise followers catch up only from memory or by a snapshot.
+    /// Whether the server handles `Job::ReadLog`. Otherwise followers catch up only from memory or from a
+    /// snapshot.
     pub reads_wal: bool,
     /// `--snapshot-catchup-entries`.
     pub catch_up_commands_max: Option<u64>,
@@ -31,27 +33,29 @@ pub struct Setup {
     pub compacts_on_pressure: bool,
     /// `--leader-priority`.
     pub leader_priority: u64,
-    /// Where this process begins to number its commands and reads: random, and below `Setup::NUMBERS_OFFSET_END`. An old disk image
-    /// repeats a boot count, and must not take the outcome of a forgotten process's request for its own.
+    /// The offset at which this process starts numbering its commands and reads. It is random and below
+    /// `Setup::NUMBERS_OFFSET_END`. A member restored from an old disk image reuses a boot count, and must
+    /// not mistake the outcome of an earlier process's request for its own.
     pub numbers_offset: u64,
     /// The last `Output::evidence` of the previous run.
     pub evidence: Evidence,
 }
 
 impl Setup {
-    /// Half of the read attempts that one boot may number.
+    /// Half the range of read attempt numbers that is reserved for one boot.
     pub const NUMBERS_OFFSET_END: u64 = 1 << 39;
 }
 
-/// Something that happened to a member.
+/// An event for the engine to handle.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// An input that releases no lease of the standby.
+    /// An input that does not release any standby lease.
     Input(Input),
     /// A request or a new watcher of an application, as opposed to a migration or a backup.
     Application(Input),
-    /// A request of the migration that a shadow follows. Its writes fail once the cluster is no longer a shadow.
+    /// A request of the migration that a shadow follows. Its writes fail once the cluster is no longer a
+    /// shadow.
     Replay(Input),
     /// A connection to this member was reset and the next one was refused, so its process is gone.
     MemberGone(MemberId),
@@ -71,50 +75,52 @@ impl From<StorageEvent> for Event {
     }
 }
 
-/// What the server's storage reports.
+/// An event from the server's storage.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StorageEvent {
-    /// Answers `Job::Load`. After a failure it has only some of the values, and the engine asks again.
+    /// The result of `Job::Load`. After a failure it has only some of the values, and the engine requests the
+    /// rest again.
     Loaded(Provided),
-    /// Answers `Job::Compare`, also after a failure.
+    /// The result of `Job::Compare`, sent even after a failure.
     Compared(CommandId, Box<Evaluation>),
     /// The memory budget has changed.
     Resized(Limits),
-    /// Answers `Job::ReadLog`, also after a failure.
+    /// The result of `Job::ReadLog`, sent even after a failure.
     LogRead(LogRead),
     /// A checkpoint wrote these files. It precedes that checkpoint's `Input::CheckpointWritten`.
     Flushed(FilesUpdate),
     /// A cleanup wrote these files.
     Rewritten(FilesUpdate),
-    /// Answers `Output::cleanup`, whether or not there was anything to do.
+    /// `Output::cleanup` has finished, whether or not there was anything to do.
     CleanupEnded,
-    /// Answers `Job::Collect` with the files that were kept because a manifest names them.
+    /// The result of `Job::Collect`: the files that were kept because a manifest references them.
     Collected(Vec<u64>),
-    /// Sent about twice a second.
+    /// A periodic storage report, sent about twice a second.
     Surveyed(Survey),
     /// A scrub found a corrupt index run.
     IndexCorrupt,
     /// A scrub found a corrupt WAL segment or manifest, so the WAL must not be read for other members.
     WalCorrupt,
-    /// Whether there are values that this member cannot read and no peer has supplied. It should then not lead.
+    /// Whether there are values that this member cannot read and no peer has supplied. It should then not
+    /// lead.
     Damaged(bool),
 }
 
-/// Facts about the storage that change without an event.
+/// Storage state that changes without an event.
 #[derive(Debug)]
 pub struct Survey {
-    /// The entries up to this index have left the WAL.
+    /// The entries up to this index have been removed from the WAL.
     pub wal_removed_index: u64,
     /// Identifies the oldest read that is in progress for a follower, from the WAL or for a snapshot.
     pub oldest_catch_up_read: Option<u64>,
     /// The value files and index runs that no view uses, in ascending order.
     pub unused_files: Vec<u64>,
-    /// The disk space that value files had or could take at the last checkpoint, if that is known.
+    /// The disk space used by or available to value files at the last checkpoint, if known.
     pub disk_bytes: Option<u64>,
 }
 
-/// What the server must do after a turn. The records in `effects` may be stubs (see [`crate::storage`]).
+/// The work for the server after a turn. The records in `effects` may be stubs (see [`crate::storage`]).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Output {
@@ -130,7 +136,8 @@ pub struct Output {
     pub health: Health,
     /// The server must store it whenever it changes, and before it exits for `Effects::diverged`.
     pub evidence: Evidence,
-    /// A snapshot was rejected only because its history cannot be compared. The member must restart and fetch the state.
+    /// A snapshot was rejected only because its history cannot be compared. The member must restart and fetch
+    /// the state.
     pub needs_state: bool,
     /// A handover of leadership that began in this turn.
     pub handover: Option<Handover>,
@@ -140,11 +147,12 @@ pub struct Output {
     pub is_index_full: bool,
     /// This member has proposed a compaction in this turn, to make room.
     pub pressure: Option<Pressure>,
-    /// The members whose NOSPACE alarms will clear themselves.
+    /// The members whose NOSPACE alarms will be disarmed automatically.
     pub own_alarms: Vec<MemberId>,
     /// A delete was rejected in this turn, because the memory budget has room only for this many deletions.
     pub deletable_keys: Option<u64>,
-    /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin without a pause.
+    /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin
+    /// without a pause.
     pub has_more_work: bool,
     /// Whether the member still holds the leases of a restored cluster.
     pub is_on_standby: bool,
@@ -156,9 +164,9 @@ pub struct Output {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pressure {
-    /// The oldest revision that stays.
+    /// The oldest revision that is kept.
     pub revision: i64,
-    /// What is nearly used up: "quota", "memory budget" or "disk".
+    /// The limit that is nearly reached: "quota", "memory budget" or "disk".
     pub limit: &'static str,
     /// A watcher still needed an older revision.
     pub overtakes_watcher: bool,
@@ -173,18 +181,18 @@ pub enum Job {
     Compare(CommandId, Box<Evaluation>),
     /// Read entries from the WAL for a follower.
     ReadLog(LogRead),
-    /// Keep this much of the WAL from now on. It has no answer.
+    /// Keep this much of the WAL from now on. No event is sent in response.
     Retain(Retention),
-    /// Delete these unused files, except those that a manifest names.
+    /// Delete these unused files, except those that a manifest references.
     Collect(Vec<u64>),
 }
 
-/// What the WAL should keep, although checkpoints cover it.
+/// The entries that the WAL should keep even though checkpoints cover them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The entries after this index.
     pub after_index: u64,
-    /// The oldest are dropped above this size.
+    /// The size limit, above which the oldest entries are dropped.
     pub bytes_max: u64,
 }
 

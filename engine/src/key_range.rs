@@ -1,21 +1,21 @@
 //! etcd's (key, range_end) pair, parsed once.
 //!
-//! On the wire an empty `range_end` means the key alone, one zero byte means "this key and all after it", and
-//! anything else ends the range before itself. Past this file nobody looks at a `range_end` again.
+//! On the wire, an empty `range_end` selects a single key, one zero byte selects the key and all keys after
+//! it, and anything else is an exclusive upper bound. No other code interprets `range_end`.
 
 use bytes::Bytes;
 
 /// A span of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyRange {
-    /// This key alone.
+    /// A single key.
     One(Bytes),
-    /// From `start` up to, not including, `end`. Empty where `end <= start`: etcd answers such a range with
-    /// nothing, not with an error.
+    /// From `start` (inclusive) to `end` (exclusive). If `end <= start`, the range is empty: etcd returns no
+    /// keys rather than an error.
     Span {
         /// The first key that may be in the range.
         start: Bytes,
-        /// The first key past it.
+        /// The exclusive upper bound.
         end: Bytes,
     },
     /// This key and every key after it.
@@ -23,7 +23,7 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// Parses the pair as KV requests carry it. The caller has refused an empty `key` already.
+    /// Parses the pair from a KV request. The caller must already have rejected an empty `key`.
     pub fn parse(key: Bytes, range_end: Bytes) -> KeyRange {
         match range_end.as_ref() {
             [] => KeyRange::One(key),
@@ -58,7 +58,7 @@ impl KeyRange {
         }
     }
 
-    /// The pair again, as the wire has it: (key, range_end).
+    /// Converts the range back to the wire format: (key, range_end).
     pub fn into_pair(self) -> (Bytes, Bytes) {
         match self {
             KeyRange::One(key) => (key, Bytes::new()),

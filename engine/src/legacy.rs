@@ -1,8 +1,9 @@
-//! Reads the formats of release b3f1ceb (docs/data-format.md#released-formats), for the server's startup migration.
+//! Reads the formats of release b3f1ceb (docs/data-format.md#released-formats), for the server's startup
+//! migration.
 //!
-//! Members migrate independently, from snapshots at different indexes, and must reach the same state hash. So converting a
-//! snapshot gives the same state as converting and applying the entries before it: in both, a member that has published its
-//! attributes gets `Release::FIRST`.
+//! Members migrate independently, from snapshots at different indexes, and must reach the same state hash. So
+//! converting a snapshot gives the same state as converting and applying the entries before it: in both, a
+//! member that has published its attributes gets `Release::FIRST`.
 
 use crate::auth::Auth;
 use crate::codec::{DecodeError, Decoder, Encode};
@@ -20,7 +21,8 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;
 use twox_hash::XxHash3_128;
 
-/// The only version number that identifies the release: its snapshots and entries also say 1.
+/// The only version number that identifies that release, because its snapshots and entries have the same
+/// version, 1, as the current ones.
 pub const WAL_VERSION: u32 = 1;
 /// The segment header without its checksum. Version 2 appends the file length.
 const HEADER_FIELDS_BYTES: usize = 88;
@@ -95,7 +97,8 @@ fn state_hash(state: &State) -> u128 {
     XxHash3_128::oneshot(&fields)
 }
 
-/// The log that follows the snapshot `meta`, with its entries converted. Indexes, terms and the vote are preserved.
+/// The log that follows the snapshot `meta`, with its entries converted. Indexes, terms and the vote are
+/// preserved.
 pub fn convert_log(replay: LogReplay, meta: &SnapshotMeta, mut state: State) -> Result<RecoveredLog, String> {
     let stored = replay.tail().hard_state;
     let mut log = match replay.finish(meta) {
@@ -110,8 +113,8 @@ pub fn convert_log(replay: LogReplay, meta: &SnapshotMeta, mut state: State) -> 
         }
         Err(error) => return Err(error.to_string()),
     };
-    // Uncommitted entries are converted too. By raft's log matching property, every member that has an entry has the same
-    // entries before it, and therefore converts it to the same bytes.
+    // Uncommitted entries are converted too. By raft's log matching property, every member that has an entry
+    // has the same entries before it, and therefore converts it to the same bytes.
     for entry in log.entries.iter_mut().filter(|entry| !entry.data.is_empty()) {
         let converted = convert_entry(entry.data.clone(), &mut state);
         entry.data = converted.map_err(|error| format!("entry {}: {error}", entry.index))?;
@@ -128,7 +131,8 @@ fn convert_entry(old: Bytes, state: &mut State) -> Result<Bytes, DecodeError> {
     };
     for _ in 0..count {
         let mut proposal = decode_command(from.bytes("command")?)?;
-        // The release had no limit on compared keys. Replaying under today's limit would drop an acknowledged write.
+        // That release had no limit on compared keys. Replaying under the current limit would drop an
+        // acknowledged write.
         if let Command::Txn(txn) = &mut proposal.command {
             txn::resolve_excessive_compares(state.mvcc.current(), txn);
         }

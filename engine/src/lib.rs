@@ -1,9 +1,9 @@
 //! One deterministic member of a detcd cluster.
 //!
 //! Pass inputs to [`Engine::step`](engine::Engine::step), and then carry out what
-//! [`Engine::take_effects`](engine::Engine::take_effects) returns. The engine has no clock, threads, I/O or async runtime,
-//! and its only randomness is its seed; `engine/clippy.toml` enforces what a lint can. The same inputs give the same
-//! effects, byte for byte, on every machine.
+//! [`Engine::take_effects`](engine::Engine::take_effects) returns. The engine has no clock, threads, I/O or
+//! async runtime, and its only randomness is its seed; `engine/clippy.toml` enforces what a lint can. The
+//! same inputs give the same effects, byte for byte, on every machine.
 //!
 //! These two methods keep all values in memory. They are adapters for the server's internal interface
 //! (`src/interface.rs`), which also carries the events and jobs of on-disk storage.

@@ -1,30 +1,32 @@
-//! Who is in the cluster, and how members and clusters get their ids.
+//! Cluster membership, and the derivation of member and cluster IDs.
 //!
-//! etcd derives both from SHA-1 and prints them everywhere, so tools expect the very same numbers: a member's id is
-//! the first eight bytes (big-endian) of SHA-1 over its sorted peer URLs followed by the cluster token, a cluster's
-//! id the same over its sorted member ids (etcd `server/etcdserver/api/membership`).
+//! etcd derives both IDs from SHA-1 and prints them everywhere, so tools expect exactly the same values. A
+//! member ID is the first eight bytes (big-endian) of the SHA-1 of its sorted peer URLs followed by the
+//! cluster token. A cluster ID is computed the same way from the sorted member IDs (etcd
+//! `server/etcdserver/api/membership`).
 
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::release::Release;
 use sha1::{Digest, Sha1};
 use std::collections::BTreeMap;
 
-/// One member, as every member knows it.
+/// A member's entry in the replicated membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Its name; empty until it has started once and said so.
+    /// Its name; empty until it has started and published it.
     pub name: String,
-    /// Where its peers reach it. Sorted, until it is moved.
+    /// Its peer URLs. Sorted, unless a member update has replaced them.
     pub peer_urls: Vec<String>,
-    /// Where its clients reach it; empty until it has started once.
+    /// Its client URLs; empty until its first start.
     pub client_urls: Vec<String>,
     /// Receives the log but does not vote.
     pub is_learner: bool,
-    /// The incarnation of its data directory; `None` until it has started once. Frames of another one are refused.
+    /// The incarnation of its data directory; `None` until its first start. Frames with any other incarnation
+    /// are rejected.
     pub incarnation: Option<Incarnation>,
-    /// What it runs, by its own word; `None` until it has started once.
+    /// The release that it reports running; `None` until its first start.
     pub release: Option<Release>,
 }
 
@@ -35,7 +37,7 @@ impl Member {
         !self.name.is_empty() || !self.client_urls.is_empty()
     }
 
-    /// One that has yet to start.
+    /// Creates a member that has not started yet.
     pub fn new(id: MemberId, peer_urls: Vec<String>, is_learner: bool) -> Member {
         Member {
             id,
@@ -49,10 +51,10 @@ impl Member {
     }
 }
 
-/// What a member says of itself through the log after each start, where anything changed.
+/// The attributes that a member publishes through the log after a start, if any of them changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAttributes {
-    /// Whose.
+    /// The member's ID.
     pub id: MemberId,
     /// `--name`.
     pub name: String,
@@ -60,37 +62,37 @@ pub struct MemberAttributes {
     pub client_urls: Vec<String>,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// What it runs.
+    /// The release that the member runs.
     pub release: Release,
 }
 
-/// A change of who is in the cluster, as an operator asks for it.
+/// A membership change requested by an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// A new member, which has yet to start.
+    /// Add a member that has not started yet.
     Add {
         /// See `added_member_id`.
         id: MemberId,
-        /// Sorted.
+        /// Its peer URLs, sorted.
         peer_urls: Vec<String>,
-        /// It does not vote until it is promoted.
+        /// A learner does not vote until it is promoted.
         is_learner: bool,
     },
-    /// It is gone for ever: no member gets its id again.
+    /// Remove a member permanently. Its ID is never reused.
     Remove(MemberId),
-    /// A learner votes from now on.
+    /// Promote a learner to a voter.
     Promote(MemberId),
-    /// Its peers reach it elsewhere.
+    /// Change a member's peer URLs.
     Update {
-        /// Whose.
+        /// The member's ID.
         id: MemberId,
-        /// In any order.
+        /// The new peer URLs, in any order.
         peer_urls: Vec<String>,
     },
 }
 
 impl MembershipChange {
-    /// Whom it is about.
+    /// The member that the change affects.
     pub fn member(&self) -> MemberId {
         match self {
             MembershipChange::Add { id, .. }
@@ -101,27 +103,28 @@ impl MembershipChange {
     }
 }
 
-/// What the member that was asked allows by its flags. It travels with the change, as flags have no part in `apply`.
+/// The flags of the member that received a membership change. They are logged with the change, because
+/// `apply` must not read flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRules {
-    /// `--strict-reconfig-check`: no change that could cost the quorum.
+    /// `--strict-reconfig-check`: reject changes that could cause a loss of quorum.
     pub is_strict: bool,
     /// `--max-learners`.
     pub learners_max: u32,
 }
 
-/// The first members of a cluster, from which every one of them derives the same first state.
+/// The initial members of a cluster, from which each of them derives the same initial state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// By id.
+    /// The members, by ID.
     pub members: BTreeMap<MemberId, Member>,
-    /// The cluster they form.
+    /// The cluster's ID.
     pub id: ClusterId,
 }
 
 impl InitialCluster {
-    /// From `--initial-cluster` (name, peer URLs) and `--initial-cluster-token`. Names are not part of the first
-    /// state: each member publishes its own.
+    /// Builds the cluster from `--initial-cluster` (name, peer URLs) and `--initial-cluster-token`. Names are
+    /// not part of the initial state, because each member publishes its own.
     pub fn new(token: &str, peer_urls: impl IntoIterator<Item = Vec<String>>) -> InitialCluster {
         let members: BTreeMap<MemberId, Member> = peer_urls
             .into_iter()
@@ -135,7 +138,8 @@ impl InitialCluster {
         InitialCluster { members, id }
     }
 
-    /// Makes one member the witness. That changes the cluster's ID, so founders that disagree about it reject each other.
+    /// Makes one member the witness. This changes the cluster ID, so initial members that disagree about the
+    /// witness reject each other.
     #[doc(hidden)]
     #[must_use]
     pub fn with_witness(mut self, id: MemberId) -> InitialCluster {
@@ -145,7 +149,7 @@ impl InitialCluster {
     }
 }
 
-/// The id of a first member: SHA-1 over its sorted peer URLs, then the token.
+/// The ID of an initial member: the SHA-1 of its sorted peer URLs followed by the token.
 pub fn member_id(sorted_peer_urls: &[String], token: &str) -> MemberId {
     let mut sha1 = Sha1::new();
     for url in sorted_peer_urls {
@@ -155,12 +159,13 @@ pub fn member_id(sorted_peer_urls: &[String], token: &str) -> MemberId {
     MemberId(first_eight(sha1))
 }
 
-/// The id of a member that joins later: SHA-1 over its sorted peer URLs, then the time in decimal seconds since 1970.
+/// The ID of a member that is added later: the SHA-1 of its sorted peer URLs followed by the Unix time in
+/// decimal seconds.
 pub fn added_member_id(sorted_peer_urls: &[String], unix_secs: u64) -> MemberId {
     member_id(sorted_peer_urls, &unix_secs.to_string())
 }
 
-/// The id of the cluster that these members found; `ids` in ascending order.
+/// The ID of the cluster with these initial members. `ids` must be in ascending order.
 pub fn cluster_id(ids: impl Iterator<Item = MemberId>) -> ClusterId {
     let mut sha1 = Sha1::new();
     for id in ids {
@@ -180,7 +185,7 @@ fn first_eight(sha1: Sha1) -> u64 {
 mod tests {
     use super::*;
 
-    /// The ids every default single member of etcd has: they stand in countless etcdctl transcripts.
+    /// The IDs of a single etcd member with default flags, as seen in many etcdctl transcripts.
     #[test]
     fn default_member_has_the_ids_of_etcd() {
         let cluster = InitialCluster::new("etcd-cluster", [vec!["http://localhost:2380".to_owned()]]);
@@ -191,7 +196,7 @@ mod tests {
 
     /// `printf http://localhost:23801700000000 | sha1sum`
     #[test]
-    fn a_member_that_joins_later_has_its_id_from_its_urls_and_the_time() {
+    fn added_member_id_depends_on_urls_and_time() {
         let id = added_member_id(&["http://localhost:2380".to_owned()], 1_700_000_000);
         assert_eq!(id.to_string(), "aa9425087d494a3");
     }

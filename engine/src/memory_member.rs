@@ -1,7 +1,7 @@
-//! Runs an engine with a disk in memory, for tests, fuzzers and benchmarks. The server does not use it.
+//! Runs an engine with an in-memory disk, for tests, fuzzers and benchmarks. The server does not use it.
 //!
-//! It queues WAL writes and checkpoints until its owner completes them, evaluates reads, and restarts from the bytes that
-//! a crash leaves. The owner delivers messages and decides when everything happens.
+//! It queues WAL writes and checkpoints until its owner completes them, evaluates reads, and restarts from
+//! the bytes that survive a crash. The owner delivers messages and controls all timing.
 
 mod disk;
 pub(crate) mod files;
@@ -30,42 +30,42 @@ use crate::txn::Evaluation;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The cluster of all members in memory.
+/// The cluster ID of all in-memory members.
 pub const CLUSTER: ClusterId = ClusterId(0xc);
-/// A snapshot is read in pieces of so many bytes, which do not fit its sections.
+/// The chunk size for reading a snapshot. Chunks do not align with its sections.
 const PIECE_BYTES: usize = 1000;
 
-/// A member, what its shell holds, and its disk.
+/// An engine with its server-side state and its disk.
 #[derive(Debug)]
 pub struct MemoryMember {
-    /// While it runs.
+    /// `None` while the member is stopped.
     pub engine: Option<Engine>,
-    /// What it was started with, or will be.
+    /// The configuration of the current or next start.
     pub config: Config,
-    /// What a crash leaves.
+    /// The durable data, which survives a crash.
     pub disk: MemoryDisk,
-    /// Writes that the disk does not have yet, oldest first.
+    /// Writes that are not durable yet, oldest first.
     pub unsynced: VecDeque<Persist>,
-    /// When the engine wants to be woken.
+    /// The engine's next wake-up time.
     pub wake_at: Option<Time>,
-    /// Of the last request in this boot.
+    /// The counter of the last request in this boot.
     pub request_counter: u64,
-    /// A snapshot that the engine asked for and the disk does not have yet, with the cleanup that follows it.
+    /// A requested checkpoint that has not been written yet, with the cleanup that follows it.
     checkpoint: Option<(Checkpoint, Option<CleanupPlan>)>,
     /// Values that apply is waiting for.
     loads: VecDeque<Missing>,
     compares: VecDeque<(CommandId, Box<Evaluation>)>,
-    /// The last one that no script has printed yet.
+    /// The last rejection, until a script prints it.
     pub(crate) rejection: Option<crate::interface::Rejection>,
     pub(crate) setup: Setup,
-    /// Snapshots that arrived whole, until the engine says what is to become of them.
+    /// Fully received snapshots that await the engine's verdict.
     arrived: VecDeque<(u64, Vec<u8>)>,
-    /// Whom the transport reaches, and where, as it was told.
+    /// The members and peer URLs that the engine last published to the transport.
     reached: Vec<(MemberId, Vec<String>)>,
 }
 
 impl MemoryMember {
-    /// A member that has never run, with this snapshot and nothing else on its disk.
+    /// Creates a member that has never run, with only this snapshot on its disk.
     pub fn new(config: Config, meta: &SnapshotMeta, state: &State) -> MemoryMember {
         let disk = MemoryDisk::new(&config, meta, state, None);
         MemoryMember::with_disk(config, disk)
@@ -89,7 +89,7 @@ impl MemoryMember {
         }
     }
 
-    /// Starts the member from its disk. `seed` is `Engine::recover`'s.
+    /// Starts the member from its disk. See `Engine::recover` for `seed`.
     pub fn start(&mut self, seed: u64, now: Time) {
         let recovered = self.disk.recover(&self.config);
         self.setup.evidence = self.disk.evidence;
@@ -97,10 +97,10 @@ impl MemoryMember {
         self.engine = Some(Engine::start(self.config.clone(), recovered, None, self.setup, seed, now));
     }
 
-    /// As `start`, for the one member that is left of its cluster.
+    /// Like `start`, but as the sole survivor of its cluster.
     ///
     /// # Errors
-    /// No cluster could go on from what the disk holds, which is as it was.
+    /// No cluster can continue from the data on disk. The disk is left unchanged.
     pub fn start_alone(&mut self, seed: u64, now: Time) -> Result<(), Unfit> {
         let mut recovered = self.disk.recover(&self.config);
         if self.disk.files.is_some() {
@@ -116,7 +116,7 @@ impl MemoryMember {
         Ok(())
     }
 
-    /// The process ends, and what the disk does not have is lost, but for the first `survivors` records of it.
+    /// Simulates a crash. Unsynced records are lost, except for the first `survivors`.
     pub fn crash(&mut self, survivors: usize) {
         let unsynced = std::mem::take(&mut self.unsynced).into_iter().flat_map(|write| write.records);
         self.disk.append(&unsynced.take(survivors).collect::<Vec<_>>());
@@ -128,7 +128,7 @@ impl MemoryMember {
         self.request_counter = 0;
     }
 
-    /// The disk of a member that does not run is replaced by one with this snapshot and nothing else.
+    /// Replaces the disk of a stopped member with one that has only this snapshot.
     pub fn wipe(&mut self, meta: &SnapshotMeta, state: &State) {
         self.config.boot = 1;
         self.config.incarnation.0 += 1;
@@ -140,17 +140,17 @@ impl MemoryMember {
         self.engine.as_mut().expect("the member runs")
     }
 
-    /// Something happens to a member that runs.
+    /// Passes an input to a running member.
     pub fn step(&mut self, now: Time, input: Input) {
         self.running().handle(now, input.into());
     }
 
-    /// A client that is nobody asks; what it is asked under.
+    /// Submits a request from an anonymous client, and returns its ID.
     pub fn ask(&mut self, now: Time, require_leader: bool, request: Request) -> RequestId {
         self.ask_as(now, require_leader, Caller::Anonymous, request)
     }
 
-    /// Likewise, on behalf of somebody.
+    /// Like `ask`, on behalf of `caller`.
     pub fn ask_as(&mut self, now: Time, require_leader: bool, caller: Caller, request: Request) -> RequestId {
         self.request_counter += 1;
         let Config { member, boot, .. } = self.config;
@@ -159,7 +159,7 @@ impl MemoryMember {
         id
     }
 
-    /// A member's message arrives, in the frame it travels in.
+    /// Delivers a peer message, after a round trip through the frame codec.
     pub fn receive(&mut self, now: Time, message: &PeerMessage) {
         let Config { member, cluster, .. } = self.config;
         let bytes = frame::encode(message, cluster).into();
@@ -168,7 +168,7 @@ impl MemoryMember {
         self.step(now, Input::Peer(decoded));
     }
 
-    /// A snapshot arrives whole, with the message that announces it.
+    /// Delivers a complete snapshot, with the message that announces it.
     ///
     /// # Errors
     /// The bytes are not a snapshot.
@@ -189,8 +189,8 @@ impl MemoryMember {
         Ok(())
     }
 
-    /// What the engine asks for, without what is done here: writes and snapshots wait for the disk, and reads are among
-    /// the replies.
+    /// Returns the engine's effects, except those handled here: writes and checkpoints are queued for the
+    /// disk, and reads are evaluated and added to the replies.
     pub fn take_effects(&mut self) -> Effects {
         let output = self.running().poll();
         let mut effects = output.effects;
@@ -228,7 +228,8 @@ impl MemoryMember {
         effects
     }
 
-    /// The oldest write becomes durable. Returns the messages that waited for it; `None` where there was no write.
+    /// Makes the oldest write durable, and returns the messages that waited for it. Returns `None` if no
+    /// write is pending.
     pub fn persist_one(&mut self, now: Time) -> Option<Vec<PeerMessage>> {
         let Persist { id, records, then_send } = self.unsynced.pop_front()?;
         self.disk.append(&records);
@@ -236,12 +237,12 @@ impl MemoryMember {
         Some(then_send)
     }
 
-    /// The index of a snapshot that the engine asked for and the disk does not have yet.
+    /// The index of the requested checkpoint that has not been written yet, if any.
     pub fn checkpoint_index(&self) -> Option<u64> {
         self.checkpoint.as_ref().map(|(checkpoint, _)| checkpoint.meta.index)
     }
 
-    /// That snapshot becomes durable, or is given up. False where there is none.
+    /// Completes or abandons the pending checkpoint. Returns false if there is none.
     pub fn finish_checkpoint(&mut self, now: Time, is_written: bool) -> bool {
         let Some((checkpoint, cleanup)) = self.checkpoint.take() else { return false };
         if !is_written {
@@ -264,7 +265,7 @@ fn addresses<'a>(members: impl IntoIterator<Item = &'a Member>) -> Vec<(MemberId
     members.into_iter().map(|member| (member.id, member.peer_urls.clone())).collect()
 }
 
-/// How member `id` of a cluster in memory is started first.
+/// The initial configuration of member `id` of an in-memory cluster.
 pub fn config(id: u64) -> Config {
     let mut config = Config::new(MemberId(id), CLUSTER);
     config.name = format!("m{id}");
@@ -272,7 +273,7 @@ pub fn config(id: u64) -> Config {
     config
 }
 
-/// The first state of a cluster of members 1 to `members`.
+/// The initial state of a cluster of members 1 to `members`.
 pub fn first_state(members: u64) -> (SnapshotMeta, State) {
     let member = |id| Member::new(MemberId(id), vec![format!("http://m{id}:2380")], false);
     let members = (1..=members).map(|id| (MemberId(id), member(id))).collect();
@@ -280,13 +281,13 @@ pub fn first_state(members: u64) -> (SnapshotMeta, State) {
     (meta_of(&state), state)
 }
 
-/// All of a snapshot's bytes.
+/// Encodes a whole snapshot.
 pub fn write_snapshot(meta: SnapshotMeta, state: StateView) -> Vec<u8> {
     let mut writer = Writer::new(meta, state);
     std::iter::from_fn(|| writer.next_piece()).flatten().collect()
 }
 
-/// What a snapshot's bytes say.
+/// Decodes a whole snapshot.
 ///
 /// # Errors
 /// The bytes are not a snapshot.
@@ -296,8 +297,8 @@ pub fn read_snapshot(bytes: &[u8]) -> Result<(SnapshotMeta, State), SnapshotErro
     reader.finish()
 }
 
-/// Asserts what is true of every state: its hash is that of what is in it, and a snapshot of it reads back as the same
-/// state, which has the same bytes again.
+/// Asserts the invariants of any state: the incremental store hash matches a recomputed one, and a snapshot
+/// decodes to the same state and re-encodes to the same bytes.
 pub fn check_state(meta: SnapshotMeta, state: &State) {
     assert_eq!(state.store().hash(), state.store().hash_from_scratch(), "the store's hash");
     let bytes = write_snapshot(meta.clone(), state.view());

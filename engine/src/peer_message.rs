@@ -1,7 +1,7 @@
 //! Messages between members: Raft's, and the requests that followers forward to the leader.
 //!
-//! raft-rs could forward proposals and reads, but it may duplicate them and reuses read contexts (docs/raft-rs-hazards.md).
-//! Commands, read indexes and lease requests therefore have their own messages.
+//! raft-rs could forward proposals and reads, but it may duplicate them and reuses read contexts
+//! (docs/raft-rs-hazards.md). Commands, read indexes and lease requests therefore have their own messages.
 
 mod carrier;
 mod message;
@@ -14,8 +14,8 @@ use crate::raft::RaftMessage;
 use crate::request::{Caller, LeaseId, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RequestError};
 use bytes::Bytes;
 
-/// A message between members. `frame` validates everything but the incarnations, which the engine compares with the
-/// published ones.
+/// A message between members. `frame` validates everything but the incarnations, which the engine compares
+/// with the published ones.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     /// The sender.
@@ -24,7 +24,8 @@ pub struct PeerMessage {
     pub from_incarnation: Incarnation,
     /// The recipient.
     pub to: MemberId,
-    /// The incarnation of the recipient's data directory as the sender knows it; `None` before it has published one.
+    /// The incarnation of the recipient's data directory as known to the sender; `None` before the recipient
+    /// has published one.
     pub to_incarnation: Option<Incarnation>,
     /// The content.
     pub body: PeerBody,
@@ -35,73 +36,75 @@ pub struct PeerMessage {
 pub enum PeerBody {
     /// A Raft message. Proposals and read indexes use the variants below instead.
     Raft(RaftMessage),
-    /// Encoded commands for the leader to propose. They are resent after a leader change, and the dedup window applies each once.
+    /// Encoded commands for the leader to propose. They are resent after a leader change, and the dedup
+    /// window ensures that each is applied once.
     Forward(Vec<Bytes>),
-    /// The clients of these forwarded commands have left, so the leader need not propose them.
+    /// The clients of these forwarded commands have stopped waiting, so the leader need not propose them.
     CancelForward {
-        /// The sender's boot.
+        /// The sender's boot count.
         boot: u32,
-        /// The commands' numbers in it.
+        /// The commands' numbers within that boot.
         numbers: Vec<u64>,
     },
     /// Requests the leader's commit index, confirmed by a quorum.
     ReadIndex {
-        /// Never used twice by the sender, in any of its boots: an answer may outlive the process that asked.
+        /// Unique across all of the sender's boots, because a response may arrive after a restart.
         attempt: u64,
     },
-    /// The response. It has no index if the sender does not lead, or has not committed in its term yet.
+    /// The response to `ReadIndex`. It has no index if the sender is not the leader, or has not yet committed
+    /// an entry in its term.
     ReadIndexReply {
-        /// The attempt answered.
+        /// The attempt number of the request.
         attempt: u64,
-        /// Apply up to here, then read.
+        /// The index that must be applied before reading.
         index: Option<u64>,
     },
     /// The recipient was removed from the cluster.
     Removed,
-    /// A member that cannot campaign has no leader. If it was removed, the response is `Removed`.
+    /// Sent by a member that cannot campaign and has no leader. If it was removed, the response is `Removed`.
     HearsNoLeader,
     /// The hash of the sender's state after an entry, which must be equal on all members.
     StateHash {
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
-        /// Of the state (`State::hash`).
+        /// The state hash (`State::hash`).
         hash: u128,
     },
-    /// Ask the leader about a lease; only it has deadlines.
+    /// A lease request forwarded to the leader, which alone tracks deadlines.
     LeaseRequest {
-        /// The client's request at the asking member.
+        /// The ID of the client's request on the forwarding member.
         id: RequestId,
-        /// On whose behalf.
+        /// The client's identity.
         caller: Caller,
-        /// What is asked.
+        /// The lease operation.
         request: LeaseRequest,
     },
-    /// The leader's answer.
+    /// The leader's response to `LeaseRequest`.
     LeaseResponse {
-        /// The client's request at the asking member.
+        /// The ID of the client's request on the forwarding member.
         id: RequestId,
-        /// What is answered.
+        /// The result of the operation.
         response: Result<LeaseResponse, RequestError>,
     },
 }
 
-/// What only the leader knows of a lease.
+/// A lease operation that only the leader can serve.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum LeaseRequest {
-    /// Renews it.
+    /// Renews the lease.
     KeepAlive(LeaseId),
-    /// How long it has left.
+    /// Queries the lease's remaining TTL.
     TimeToLive(LeaseTimeToLiveRequest),
 }
 
-/// The leader's answer about a lease.
+/// The leader's response to a lease request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LeaseResponse {
-    /// Its TTL in seconds, 0 where there is no such lease.
+    /// The lease's TTL, or 0 if the lease does not exist.
     KeepAlive {
-        /// Seconds.
+        /// The TTL in seconds.
         ttl_secs: i64,
     },
-    /// What is left of it.
+    /// The lease's remaining TTL.
     TimeToLive(LeaseTimeToLiveResponse),
 }

@@ -1,7 +1,8 @@
-//! The engine's only randomness: a sequence that its seed fixes.
+//! A seeded pseudorandom number generator, which is the engine's only source of randomness.
 //!
-//! SplitMix64 (Steele, Lea, Flood 2014): one addition and three mixes a number, every 64-bit value once in a period
-//! of 2^64. It spreads election timeouts and lease ids; nothing secret may be drawn from it.
+//! This is SplitMix64 (Steele, Lea, Flood 2014). Each number takes one addition and three mixing steps, and
+//! every 64-bit value occurs once per period of 2^64. It randomizes election timeouts and lease IDs, and must
+//! not be used for secrets.
 
 /// A seeded sequence of numbers. The same seed gives the same sequence on every machine.
 #[derive(Clone, Debug)]
@@ -10,12 +11,12 @@ pub struct Random {
 }
 
 impl Random {
-    /// A sequence of its own for each seed.
+    /// Creates a generator. Different seeds give different sequences.
     pub fn new(seed: u64) -> Random {
         Random { state: seed }
     }
 
-    /// The next number, any of the 2^64.
+    /// Returns the next number, uniformly distributed over all `u64` values.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -23,8 +24,8 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// The next number below `bound`, which is above 0. The high half of a 128-bit product: the bias is below
-    /// `bound` / 2^64, nothing for the bounds used here.
+    /// Returns a number below `bound`, which must be positive. It takes the high half of a 128-bit product,
+    /// so the bias is below `bound` / 2^64, which is negligible for the bounds used here.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "nothing is below 0");
         let product = u128::from(self.next_u64()) * u128::from(bound);
@@ -37,7 +38,7 @@ mod tests {
     use super::Random;
 
     #[test]
-    fn a_seed_fixes_the_sequence() {
+    fn sequence_matches_reference_implementation() {
         // The first outputs published with the reference implementation, seed 1234567.
         let mut random = Random::new(1_234_567);
         let first: Vec<u64> = (0..3).map(|_| random.next_u64()).collect();
@@ -45,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn below_stays_below_and_reaches_every_value() {
+    fn below_covers_exactly_its_range() {
         let mut random = Random::new(7);
         let mut seen = [false; 10];
         for _ in 0..1000 {

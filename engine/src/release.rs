@@ -1,8 +1,8 @@
-//! Releases, and what each can read.
+//! Releases and the formats that they can read.
 //!
-//! Members of two releases work side by side while an operator replaces one after the other. A release reads all formats
-//! that earlier ones wrote, and no later one; so what is written is what the oldest release among the members can read. The
-//! cluster's version says which that is (`state::release`).
+//! During a rolling upgrade, members of two releases run side by side. A release reads all earlier formats
+//! but no later ones, so members write the format that the oldest release among them can read. That release
+//! is the cluster version (`state::release`).
 
 #[doc(hidden)]
 pub mod simulated;
@@ -10,30 +10,31 @@ pub mod simulated;
 use crate::codec::{DecodeError, Decoder, Encode};
 use std::fmt;
 
-/// A release, by the major and minor version of etcd that it behaves as. Patches change no format.
+/// A release, identified by the major and minor version of etcd that it is compatible with. Patch releases do
+/// not change formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release {
-    /// At least 1.
+    /// The major version, at least 1.
     pub major: u32,
-    /// From 0.
+    /// The minor version.
     pub minor: u32,
 }
 
-/// The formats of entries and snapshots, each with the release that brought it, oldest first
+/// The formats of entries and snapshots, each with the release that introduced it, oldest first
 /// (docs/data-format.md#format-versioning).
 const FORMATS: &[(Release, u8)] = &[(Release::FIRST, 1)];
 
-/// The newest of them.
+/// The newest format.
 pub const FORMAT_MAX: u8 = FORMATS[FORMATS.len() - 1].1;
 
 impl Release {
-    /// This one.
+    /// The release of this build.
     pub const THIS: Release = Release { major: 3, minor: 7 };
-    /// Before all that there are: a cluster's version until each member has said its release (etcd's
-    /// `MinClusterVersion`).
+    /// Older than any actual release. It is the cluster version until every member has published its release
+    /// (etcd's `MinClusterVersion`).
     pub const FIRST: Release = Release { major: 3, minor: 0 };
 
-    /// The newest format that it reads, and that is written where it is the cluster's version.
+    /// The newest format that this release reads. Members write it while this release is the cluster version.
     pub fn format(self) -> u8 {
         if crate::simulation::is_active() && self >= simulated::NEXT {
             return simulated::NEXT_FORMAT;
@@ -42,12 +43,12 @@ impl Release {
         newest.map_or(FORMATS[0].1, |(_, format)| *format)
     }
 
-    /// As the version of a cluster or of a file, which has a patch: `3.7.0`.
+    /// Formats the release as a cluster or storage version, with a patch number: `3.7.0`.
     pub fn version(self) -> String {
         format!("{self}.0")
     }
 
-    /// A cluster goes back so far, and no further at once.
+    /// The previous minor release, which is the only valid downgrade target.
     pub fn before(self) -> Option<Release> {
         Some(Release { major: self.major, minor: self.minor.checked_sub(1)? })
     }
@@ -59,14 +60,14 @@ impl Default for Release {
     }
 }
 
-/// `3.7`.
+/// Formats the release as `3.7`.
 impl fmt::Display for Release {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}.{}", self.major, self.minor)
     }
 }
 
-/// 0.0 where there is none.
+/// Encodes a release. `None` is encoded as 0.0.
 pub(crate) fn put_release(out: &mut impl Encode, release: Option<Release>) {
     out.put_u32_field(release.map_or(0, |release| release.major));
     out.put_u32_field(release.map_or(0, |release| release.minor));
@@ -81,14 +82,14 @@ pub(crate) fn read_release(from: &mut Decoder) -> Result<Option<Release>, Decode
     }
 }
 
-/// What to do about a member whose release is too old.
+/// Advice for the operator of a member whose release is too old.
 const NEXT_STEP_OF_OLD: &str = "start it with the release that the other members run; to downgrade the \
      cluster, see docs/upgrades.md#downgrade";
 
-/// Why a member cannot go on from what it holds, or with what it is sent: a later release wrote it.
+/// A member's stored or received data requires a later release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooNew {
-    /// The cluster has left this release behind.
+    /// The cluster version is newer than this release.
     #[error("the cluster version is {found}, but this member runs release {this}; {NEXT_STEP_OF_OLD}")]
     Cluster {
         /// The cluster's version.
@@ -96,7 +97,7 @@ pub enum TooNew {
         /// The member's release.
         this: Release,
     },
-    /// An entry of the log cannot be read.
+    /// A log entry has a newer format.
     #[error(
         "entry {index} has format {found}, but this member runs release {this}, which reads formats up to {}; \
          {NEXT_STEP_OF_OLD}",
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_reads_what_earlier_ones_wrote() {
+    fn formats_are_ordered_by_release() {
         assert!(FORMATS.is_sorted(), "{FORMATS:?}");
         let formats: Vec<u8> = FORMATS.iter().map(|(_, format)| *format).collect();
         assert!(formats.is_sorted(), "{formats:?}");
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_is_none_is_not_read() {
+    fn read_release_rejects_invalid_version() {
         let read = |major: u32, minor: u32| {
             let bytes = [major.to_le_bytes(), minor.to_le_bytes()].concat();
             read_release(&mut Decoder::new(bytes.into()))

@@ -1,4 +1,5 @@
-//! Paths and methods that released programs use (docs/rust-api.md). Nothing else in this crate depends on them.
+//! Paths and methods that released programs use (docs/rust-api.md). Nothing else in this crate depends on
+//! them.
 //!
 //! Each module here is re-exported by the public module of the same name.
 
@@ -13,7 +14,7 @@ use crate::request::RequestError;
 use crate::time::Time;
 
 impl Engine {
-    /// Starts a member from what its disk holds.
+    /// Starts a member from its recovered data.
     ///
     /// `seed` determines election timeouts and lease IDs, and must differ between the members of a cluster.
     pub fn recover(config: Config, recovered: Recovered, seed: u64, now: Time) -> Engine {
@@ -36,7 +37,7 @@ impl Engine {
         self.handle(now, input.into());
     }
 
-    /// Ends the turn, and returns what the caller must do.
+    /// Ends the turn, and returns the effects for the caller to carry out.
     pub fn take_effects(&mut self) -> Effects {
         self.garbage.clear();
         let output = self.poll();
@@ -44,8 +45,9 @@ impl Engine {
         output.effects
     }
 
-    /// What the last `take_effects` made obsolete and may take long to free, such as the state before a large delete.
-    /// Drop it on another thread. If it is not taken, the next `take_effects` frees it.
+    /// Takes the data that the last `take_effects` made obsolete and that may be slow to free, such as the
+    /// state before a large delete. Drop it on another thread. If it is not taken, the next `take_effects`
+    /// frees it.
     pub fn take_garbage(&mut self) -> Option<impl Send + use<>> {
         (!self.garbage.is_empty()).then(|| std::mem::take(&mut self.garbage))
     }

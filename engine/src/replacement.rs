@@ -2,10 +2,12 @@
 //!
 //! 1. A learner is added whose ID is derived from the old member's. This records the intent in the log.
 //! 2. The old member is removed.
-//! 3. The learner gets the old member's peer URLs. Two members cannot share a URL, so until then its own end in a slash.
+//! 3. The learner gets the old member's peer URLs. Two members cannot share a URL, so until then the
+//!    learner's URLs have a trailing slash.
 //! 4. The learner is promoted once it has caught up, unless it replaces a learner.
 //!
-//! Each step follows from the membership alone, so any leader continues after the first, and earlier releases can apply all of them.
+//! Each step is derived from the membership alone, so any leader can continue after the first step, and
+//! earlier releases can apply all of them.
 
 use crate::ids::MemberId;
 use crate::membership::{Member, MembershipChange};
@@ -14,10 +16,10 @@ use twox_hash::XxHash3_128;
 
 /// The bits of a new ID that count cancelled attempts, because no ID is used twice.
 const ATTEMPT_BITS: u64 = 0xff;
-/// No URL that an operator registers ends in it.
+/// Marks a reserved URL. No URL that an operator registers ends in this character.
 const RESERVED_SUFFIX: char = '/';
 
-/// A cluster's present and former members.
+/// A cluster's current and former members.
 #[derive(Clone, Copy, Debug)]
 pub struct Replacements<'a> {
     pub(crate) members: &'a BTreeMap<MemberId, Member>,
@@ -30,7 +32,7 @@ pub struct Replacements<'a> {
 pub struct Replacement {
     pub old: MemberId,
     pub new: MemberId,
-    /// Whether the new member is to vote.
+    /// Whether the new member will be promoted to a voter.
     pub is_promoted: bool,
 }
 
@@ -46,7 +48,7 @@ pub fn final_urls(member: &Member) -> Vec<String> {
 }
 
 impl<'a> Replacements<'a> {
-    /// For a membership that is not part of a state.
+    /// Wraps a membership that is not part of a `State`.
     pub fn of(members: &'a BTreeMap<MemberId, Member>, removed: &'a BTreeSet<MemberId>) -> Replacements<'a> {
         Replacements { members, removed }
     }
@@ -59,12 +61,12 @@ impl<'a> Replacements<'a> {
         candidates.find(|candidate| first_id(candidate.old, candidate.is_promoted).0 == new.0 & !ATTEMPT_BITS)
     }
 
-    /// The replacement of this member by a present one, finished or not.
+    /// The replacement of this member by a current one, whether finished or not.
     pub fn of_old(&self, old: MemberId) -> Option<Replacement> {
         self.members.keys().filter_map(|new| self.of_new(*new)).find(|found| found.old == old)
     }
 
-    /// Those whose new member has yet to start or to be promoted.
+    /// The replacements whose new member has yet to start or to be promoted.
     pub fn unfinished(&self) -> Vec<Replacement> {
         let learners = self.members.values().filter(|member| member.is_learner);
         let unfinished =
@@ -86,7 +88,8 @@ impl<'a> Replacements<'a> {
         MembershipChange::Add { id, peer_urls, is_learner: true }
     }
 
-    /// Whether the old member has left a URL that the new one has reserved. Going on would undo that `member update`.
+    /// Whether the old member no longer has a URL that the new one has reserved. Continuing would undo that
+    /// `member update`.
     pub(crate) fn has_moved(&self, Replacement { old, new, .. }: Replacement) -> bool {
         let mut reserved =
             self.members[&new].peer_urls.iter().filter_map(|url| url.strip_suffix(RESERVED_SUFFIX));
@@ -123,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_member_inherits_the_role() {
+    fn new_member_inherits_role() {
         for (id, is_learner) in [(MemberId(7), false), (MemberId(7), true), (MemberId(7).to_witness(), false)]
         {
             let first = begin(&member(id, is_learner), &[]);
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_reserved_url_ties_the_new_member_to_the_old_address() {
+    fn has_moved_checks_only_reserved_urls() {
         for (url, has_moved) in [("http://a:1/", false), ("http://b:1", false), ("http://b:1/", true)] {
             let old = member(MemberId(7), false);
             let begun = begin(&old, &[]);
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_replacement_can_be_repeated() {
+    fn cancelled_replacement_can_be_retried() {
         let old = member(MemberId(7), false);
         let first = begin(&old, &[]);
         assert_eq!(begin(&old, &[first.new]), Replacement { new: MemberId(first.new.0 + 1), ..first });

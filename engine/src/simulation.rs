@@ -1,8 +1,8 @@
 //! Hooks for the simulator (docs/simulation.md#probes-and-tunables). Not a stable API.
 //!
-//! Only the simulator enables the `simulation` feature. Without it, `probe!` generates no code and `tunable!` is the
-//! shipped value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing with the feature until a
-//! simulation activates them on its own thread.
+//! Only the simulator enables the `simulation` feature. Without it, `probe!` generates no code and `tunable!`
+//! is the shipped value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing with
+//! the feature until a simulation activates them on its own thread.
 
 #[cfg(feature = "simulation")]
 mod hooks;
@@ -18,8 +18,8 @@ pub const fn is_active() -> bool {
     false
 }
 
-/// For a test that is directed at a state that seeds do not reach: dropping the result panics unless this thread has hit the
-/// probe. It checks nothing without the feature.
+/// For tests that target a state that random seeds do not reach. Dropping the returned guard panics unless
+/// this thread has hit the probe. Without the feature, it checks nothing.
 #[must_use]
 pub fn require_probe(name: &'static str) -> impl Sized {
     #[cfg(feature = "simulation")]
@@ -27,7 +27,8 @@ pub fn require_probe(name: &'static str) -> impl Sized {
     name
 }
 
-/// Counts a rare state: `probe!("name")`, or `probe!("name", condition)`. The condition must have no side effects.
+/// Counts a rare state: `probe!("name")`, or `probe!("name", condition)`. The condition must have no side
+/// effects.
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 #[macro_export]
@@ -39,7 +40,8 @@ macro_rules! probe {
     };
 }
 
-/// Generates no code. The condition is still type-checked, so that what it uses is not reported as dead code.
+/// Generates no code. The condition is still type-checked, so that the items it uses are not reported as dead
+/// code.
 #[cfg(not(feature = "simulation"))]
 #[doc(hidden)]
 #[macro_export]
@@ -51,7 +53,8 @@ macro_rules! probe {
     };
 }
 
-/// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the shipped value.
+/// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the shipped
+/// value.
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 #[macro_export]

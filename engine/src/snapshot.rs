@@ -1,9 +1,11 @@
-//! The replicated state as bytes, written in pieces from a view and read back in pieces.
+//! The snapshot format of the replicated state, written incrementally from a view and read back
+//! incrementally.
 //!
-//! `Writer::new` writes a function of the logical state alone: two members at the same index write the same file, however
-//! far the physical work of a compaction has come on each. The layout (docs/data-format.md) is a magic number, a
-//! format version, and sections, each with a checksum chained to the section before; the last one carries the state
-//! hash, which the reader compares with the hash of what it built. A file that ends early is not a snapshot.
+//! The output of `Writer::new` depends only on the logical state: two members at the same index write the
+//! same file, regardless of the progress of physical compaction. The layout (docs/data-format.md) is a magic
+//! number, a format version, and a sequence of sections, each with a checksum chained to the previous one.
+//! The last section holds the state hash, which the reader compares with the hash of the state it built. A
+//! truncated file is rejected.
 
 mod manifest;
 pub(crate) mod reader;
@@ -29,8 +31,9 @@ pub use transfer::{Checkpoint, OutgoingSnapshot, ReceivedSnapshot};
 pub use writer::Writer;
 pub(crate) use writer::{LEASE_BYTES, lease_payload};
 
-/// Where a state stands in the log, and who votes there. A member that joins knows of no voters yet, itself included:
-/// with those that it was told of, two that join at once could elect each other, and neither has what was committed.
+/// The log position and the voters of a state. A joining member has no voters yet, not even itself. If it
+/// used the member list that it was given, two members that join at once could elect each other without
+/// having the committed entries.
 pub fn meta_of(state: &State) -> SnapshotMeta {
     meta_at(state.applied(), state.members())
 }
@@ -46,20 +49,20 @@ pub(crate) fn meta_at((index, term): (u64, u64), members: &BTreeMap<MemberId, Me
     SnapshotMeta { index, term, voters: ids(false), learners: ids(true) }
 }
 
-/// How every snapshot begins.
+/// The magic number of a snapshot.
 pub const MAGIC: [u8; 8] = *b"DETCDSNP";
-/// How a manifest begins: a snapshot that names the files of a paged store in place of its records.
+/// The magic number of a manifest: a snapshot that lists the files of a paged store instead of its records.
 #[doc(hidden)]
 pub const MANIFEST_MAGIC: [u8; 8] = *b"DETCDMAN";
-/// How an index run begins.
+/// The magic number of an index run.
 pub(crate) const RUN_MAGIC: [u8; 8] = *b"DETCDRUN";
 pub(crate) const RUN_VERSION: u8 = 2;
-/// About how large a section grows before the next one begins; a single large record makes a larger one.
+/// The target size of a section. A single large record can exceed it.
 fn section_bytes() -> usize {
     tunable!(SnapshotSectionBytes, 64 * 1024)
 }
 
-/// What a section holds, as its first byte says.
+/// The section types, stored in a section's first byte.
 pub(crate) mod section {
     pub(super) const HEADER: u8 = 1;
     pub(crate) const LEASES: u8 = 2;
@@ -74,11 +77,11 @@ pub(crate) mod section {
     pub(super) const OWN_ALARMS: u8 = 11;
 }
 
-/// Why some bytes are not a snapshot. Nothing of it is used then.
+/// Why a snapshot is invalid. No part of an invalid snapshot is used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("snapshot, byte {at}: {problem}")]
 pub struct SnapshotError {
-    /// Offset of the section at fault.
+    /// The offset of the invalid section.
     pub at: u64,
     /// What was expected and what was found.
     pub problem: String,

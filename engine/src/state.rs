@@ -1,4 +1,4 @@
-//! Everything replicated. `apply` is the only function that changes it.
+//! The replicated state. Only `apply` changes it.
 
 mod apply;
 mod authorize;
@@ -36,7 +36,7 @@ pub use values::FilesUpdate;
 /// The largest TTL, in seconds (etcd's `MaxLeaseTTL`).
 pub const LEASE_TTL_SECS_MAX: i64 = 9_000_000_000;
 
-/// Where the first state of every cluster stands in the log: as if one entry of term 1 had made it.
+/// The log index of every cluster's initial state, as if a single entry of term 1 had created it.
 pub const FIRST_INDEX: u64 = crate::history::FIRST_INDEX;
 
 /// The replicated state of a member.
@@ -48,24 +48,25 @@ pub struct State {
     /// The leases that the store's index runs describe. Not replicated.
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
-    /// The members whose NOSPACE alarm is known to be their own and no operator's. It follows from the log, but is not in the hash.
+    /// The members whose NOSPACE alarm is known to have been raised automatically, not by an operator. It is
+    /// derived from the log, but is not in the hash.
     pub(crate) own_alarms: BTreeSet<MemberId>,
     pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
-    /// Members that are gone. Their ids never come back, and nothing that they say counts.
+    /// Removed members. Their IDs are never reused, and their commands and messages are ignored.
     pub(crate) removed: BTreeSet<MemberId>,
-    /// The cluster's version, and the one that it is to go back to.
+    /// The cluster version, and the target of a pending downgrade.
     pub(crate) version: Release,
     pub(crate) downgrade: Option<Release>,
     pub(crate) auth: Auth,
     pub(crate) window: DedupWindow,
     /// Index and term of the last entry applied.
     pub(crate) applied: (u64, u64),
-    /// Of the log up to that entry. It is not in the hash.
+    /// The history of the log up to that entry. It is not in the hash.
     pub(crate) history: History,
 }
 
-/// A cheap, unchanging copy of the state, for snapshots written while puts go on.
+/// A cheap, immutable copy of the state, so that snapshots can be written while writes continue.
 #[derive(Clone, Debug)]
 pub struct StateView {
     pub(crate) cluster: ClusterId,
@@ -116,13 +117,14 @@ impl StateView {
         &self.mvcc
     }
 
-    /// The store's hash, as it was kept while versions came and went.
+    /// The store's incrementally maintained hash.
     pub fn store_hash(&self) -> u128 {
         self.store_hash
     }
 
-    /// The store hash as of a readable revision, and the *live hash*: the same after a compaction at that revision, which makes
-    /// it independent of earlier ones. It takes time in proportion to the later changes.
+    /// The store hash at a readable revision, and the *live hash*: the store hash after a compaction at that
+    /// revision, which is independent of earlier compactions. The cost is proportional to the number of later
+    /// changes.
     #[doc(hidden)]
     pub fn hashes_at(&self, revision: i64) -> Option<(u128, u128)> {
         self.mvcc.hashes_at(self.kept, revision)
@@ -138,7 +140,7 @@ impl StateView {
         Replacements { members: &self.members, removed: &self.removed }
     }
 
-    /// As `State::is_joining`.
+    /// See `State::is_joining`.
     pub fn is_joining(&self) -> bool {
         self.applied.0 == 0
     }
@@ -173,19 +175,21 @@ impl State {
         }
     }
 
-    /// What a member starts from that joins a running cluster: nothing but whom it will hear from. It votes for others,
-    /// but is no voter and no learner as far as it knows, until the leader's snapshot takes the place of this.
+    /// The initial state of a member that joins a running cluster, which holds only the member list. The
+    /// member grants votes, but considers itself neither a voter nor a learner until the leader's snapshot
+    /// replaces this state.
     pub fn joining(cluster: &InitialCluster) -> State {
         State::first(cluster).moved_to((0, 0))
     }
 
-    /// At a position of a log of which nothing else is known.
+    /// Sets the applied position, and resets the history to that position alone.
     pub(crate) fn moved_to(self, applied: (u64, u64)) -> State {
         State { applied, history: History::ending_at(applied), ..self }
     }
 
-    /// Moves a first state that is not a new cluster's to a position of its own. Raft takes logs that end at one position to be equal,
-    /// so a member that founded the same cluster from its flags would otherwise apply this one's entries to an empty state.
+    /// Gives an initial state that differs from a new cluster's a distinct log position. Raft assumes that
+    /// logs ending at the same position are equal, so a member that bootstrapped the same cluster from its
+    /// flags would otherwise apply this member's entries to an empty state.
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_position(self) -> State {
@@ -195,7 +199,7 @@ impl State {
         if is_restored { State { applied: RESTORED, history, ..self } } else { self }
     }
 
-    /// A restored state as that of a shadow.
+    /// Turns a restored state into a shadow's state.
     #[doc(hidden)]
     #[must_use]
     pub fn into_shadow(self) -> State {
@@ -208,7 +212,7 @@ impl State {
         (!self.is_joining()).then_some(self.gate)
     }
 
-    /// Nothing of the cluster's state has come yet.
+    /// Whether the member has not received the cluster's state yet.
     pub fn is_joining(&self) -> bool {
         self.applied.0 == 0
     }
@@ -223,7 +227,7 @@ impl State {
         &self.history
     }
 
-    /// Takes the encoded history that was sent beside this state's snapshot. Releases before 0.1.2 send none.
+    /// Adopts the encoded history that was sent with this state's snapshot. Releases before 0.1.2 send none.
     #[doc(hidden)]
     pub fn adopt_history(&mut self, bytes: Bytes) {
         if let Some(history) = History::decode(bytes).ok().filter(|it| it.position() == self.applied) {
@@ -231,14 +235,14 @@ impl State {
         }
     }
 
-    /// For a manifest that releases before 0.1.2 can read.
+    /// Drops the fields that releases before 0.1.2 cannot read from a manifest.
     #[doc(hidden)]
     pub fn forget_history(&mut self) {
         self.history = History::ending_at(self.applied);
         self.own_alarms.clear();
     }
 
-    /// The cluster it belongs to.
+    /// The cluster's ID.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -248,7 +252,7 @@ impl State {
         &self.members
     }
 
-    /// Members that are gone for ever.
+    /// The members that have been removed.
     pub fn removed(&self) -> &BTreeSet<MemberId> {
         &self.removed
     }
@@ -267,7 +271,8 @@ impl State {
         &self.mvcc
     }
 
-    /// What members compare at every applied index. How far the physical work of a compaction has come is not in it.
+    /// The state hash, which must be equal on all members at every applied index. It does not depend on the
+    /// progress of physical compaction.
     pub fn hash(&self) -> u128 {
         let mut small = Vec::new();
         small.put_u64_field(self.cluster.0);
@@ -287,7 +292,7 @@ impl State {
         XxHash3_128::oneshot(&small)
     }
 
-    /// A cheap copy that does not change.
+    /// Returns a cheap, immutable copy.
     pub fn view(&self) -> StateView {
         StateView {
             cluster: self.cluster,
@@ -318,7 +323,7 @@ impl State {
         self.moved_to((index, term))
     }
 
-    /// The entry at `index` begins: its commands follow.
+    /// Starts applying the entry at `index`. Its commands are applied next.
     pub(crate) fn begin_entry(&mut self, index: u64, term: u64, epoch: Option<EpochId>) {
         // I11
         assert_eq!(index, self.applied.0 + 1, "entry {index} applied after entry {}", self.applied.0);
@@ -327,13 +332,13 @@ impl State {
         self.history.push(term, epoch);
     }
 
-    /// Whether this command was applied, or comes too late to be.
+    /// Whether this command was already applied, or is too old to be applied.
     pub(crate) fn was_applied(&self, id: CommandId) -> bool {
         self.removed.contains(&id.member) || self.window.was_applied(id)
     }
 }
 
-/// The gate follows the alarms, unless it has never changed.
+/// Encodes the alarms, followed by the gate unless it has never changed.
 pub(crate) fn put_alarms(out: &mut Vec<u8>, alarms: &BTreeSet<Alarm>, gate: Gate) {
     let gate = (gate != Gate::default()).then(|| gate.to_alarm());
     out.put_u32_field(u32::try_from(alarms.len() + gate.iter().len()).expect("a few alarms"));
@@ -350,7 +355,7 @@ pub(crate) fn put_members(out: &mut Vec<u8>, members: &BTreeMap<MemberId, Member
     }
 }
 
-/// All fields except the release.
+/// Encodes all fields except the release.
 pub(crate) fn put_member(out: &mut Vec<u8>, member: &Member) {
     out.put_u64_field(member.id.0);
     out.put_bytes_field(member.name.as_bytes());

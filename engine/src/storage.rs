@@ -1,29 +1,31 @@
 //! The formats and policies of the paged store (docs/storage.md). The server does the I/O. Not a stable API.
 //!
-//! The index holds every version of every key in memory, but for most values only a *stub*: the value's length, hash
-//! and *address*. Addresses are positions in an endless, member-local byte sequence. They never change, so moving a
-//! value does not touch the index. On disk, a state is a *manifest* (`snapshot`) that names *index runs* and *value
-//! files*, all of them immutable.
+//! The index holds every version of every key in memory, but for most values only a *stub*: the value's
+//! length, hash and *address*. Addresses are positions in an unbounded, member-local byte sequence. They
+//! never change, so moving a value does not touch the index. On disk, a state is a *manifest* (`snapshot`)
+//! that references *index runs* and *value files*, all of them immutable.
 //!
 //! # The life of a value
 //!
-//! 1. **Written.** Applying a put assigns the next address, puts a stub in the index, and appends the value to the
-//!    *write buffer*. The WAL has the only durable copy. A value that is no larger than a stub stays in the index.
+//! 1. **Written.** Applying a put assigns the next address, puts a stub in the index, and appends the value
+//!    to the *write buffer*. The WAL has the only durable copy. A value that is no larger than a stub stays
+//!    in the index.
 //! 2. **Flushed.** A checkpoint seals the buffer. [`Flush`] turns it into a value file and an index run, and
-//!    `StorageEvent::Flushed` replaces the buffer with those files. Once a manifest names them, the WAL may be removed.
-//! 3. **Read.** Replies and watch events leave the engine with stubs. The server loads them from a buffer, its cache or
-//!    a file, and checks what it reads against the stub's hash; a corrupt value is fetched from a peer.
-//!    Where the engine itself needs a value, to compare, sort
-//!    or copy it, it reports what is [`Missing`] and waits until that is [`Provided`]. Waiting can change when a command
-//!    runs, but never its result.
+//!    `StorageEvent::Flushed` replaces the buffer with those files. Once a manifest names them, the WAL may
+//!    be removed.
+//! 3. **Read.** Replies and watch events leave the engine with stubs. The server loads them from a buffer,
+//!    its cache or a file, and checks what it reads against the stub's hash; a corrupt value is fetched from
+//!    a peer. Where the engine itself needs a value, to compare, sort or copy it, it reports what is
+//!    [`Missing`] and waits until that is [`Provided`]. Waiting can change when a command runs, but never its
+//!    result.
 //! 4. **Compacted.** The stub leaves the index. The value stays in its file, as dead space.
-//! 5. **Rewritten.** When a third of the space is dead, a [`Cleanup`] copies the live values out of sparse files, and
-//!    [`NewIndex`] replaces the runs. `StorageEvent::Rewritten` swaps the files.
-//! 6. **Deleted.** A view pins its files through their [`FileId`]s. `Job::Collect` deletes a file once no view uses it
-//!    and no manifest names it.
+//! 5. **Rewritten.** When a third of the space is dead, a [`Cleanup`] copies the live values out of sparse
+//!    files, and [`NewIndex`] replaces the runs. `StorageEvent::Rewritten` swaps the files.
+//! 6. **Deleted.** A view pins its files through their [`FileId`]s. `Job::Collect` deletes a file once no
+//!    view uses it and no manifest names it.
 //!
-//! The price of this design is memory for all keys. In return, a count or a compare of revisions never waits for the
-//! disk, and a cold value takes one read.
+//! The price of this design is memory for all keys. In return, a count or a compare of revisions never waits
+//! for the disk, and a cold value takes one read.
 //!
 //! A *resident* store keeps every value in its record instead. Some offline tools use it, and tests
 //! compare the paged store with it.
@@ -76,7 +78,7 @@ pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
 pub use value_uses::{ValueUse, uses_by_entry, uses_by_request};
 
-/// The put at this main and sub revision, unless it is compacted or not applied yet.
+/// Returns the put at this main and sub revision, unless it is compacted or not applied yet.
 pub fn kept_put(view: &View, key: &[u8], position: (i64, u32)) -> Option<RecordRef> {
     view.kept_put(key, position)
 }
@@ -86,7 +88,7 @@ pub fn snapshot_meta(state: &StateView) -> SnapshotMeta {
     crate::snapshot::meta_at(state.applied, &state.members)
 }
 
-/// The bytes of a chunk that is encoded or copied at once.
+/// The size of a chunk that is encoded or copied at once.
 pub(crate) fn chunk_bytes() -> u64 {
     tunable!(StorageChunkBytes, 256 * 1024)
 }

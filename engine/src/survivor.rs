@@ -1,18 +1,21 @@
-//! The one member that is left of a cluster, as a cluster of its own: what an operator asks for who has lost the quorum for
-//! good. It is decided from what the member's data directory holds, before the member starts.
+//! Turns the surviving member of a cluster into a single-member cluster, at an operator's request after a
+//! permanent loss of quorum. The new state is computed from the member's data directory before the member
+//! starts.
 //!
-//! **All of its log counts**, also the entries that it does not know to be committed. How much is committed is written to a
-//! disk later than the entries, if at all, so that an acknowledged one may be among them. Others were never acknowledged, or
-//! were replaced by a later leader of the lost majority: such a write may appear although its client was told nothing, as
-//! after any answer that got lost. No entry is left out in between: what a later command came to, and was acknowledged for,
-//! followed from those before it. That this member itself was removed is taken back at the end, unless it is committed.
+//! **The whole log is applied**, including entries that are not known to be committed. The commit index is
+//! persisted later than the entries, if at all, so some of those may have been acknowledged. Others were
+//! never acknowledged, or were overwritten by a later leader of the lost majority. Such a write may take
+//! effect although its client got no response, just as when a response is lost. No entry is skipped, because
+//! the acknowledged result of a later command depends on the earlier ones. An uncommitted removal of this
+//! member is reverted at the end.
 //!
-//! **The others are removed for ever**: what they say counts no more, and one that comes back is told so and ends.
+//! **The other members are removed permanently.** Their messages are rejected, and a member that returns is
+//! notified of its removal and exits.
 //!
-//! **Nothing comes again with another meaning.** The majority went on further than the survivor knows, and clients
-//! remember: revisions, and in their tokens log indexes and revisions of users and roles. All three are moved on by
-//! `SKIPPED`, and the store is compacted where it stands then. So watches are told to begin anew, clients that keep what they
-//! read list it again, and users log in again.
+//! **No counter value is reused.** The majority may have advanced further than the survivor, and clients
+//! remember revisions and, in their tokens, log indexes and auth revisions. All three are advanced by
+//! `SKIPPED`, and the store is compacted at the new revision. As a result, watches must restart, caching
+//! clients relist, and users log in again.
 
 use crate::codec::DecodeError;
 use crate::engine::{Recovered, apply_offline};
@@ -25,50 +28,50 @@ use crate::state::State;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What etcd advises for a snapshot that is restored: more than a cluster writes in a week, at 1,500 writes a second. A
-/// member that is further behind than that is no survivor that anybody chooses.
+/// The revision bump that etcd recommends for a restored snapshot. It exceeds a week of writes at 1,500 per
+/// second; a member that is further behind is not a realistic survivor.
 pub const SKIPPED: u32 = 1_000_000_000;
 
-/// Why a member cannot be all that is left of its cluster.
+/// Why a member cannot become the survivor of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// It has no data.
+    /// The member has no data.
     #[error(
         "the member is still joining a cluster and has no data yet, or it is a witness and never has any"
     )]
     Joining,
-    /// By an entry that is committed.
+    /// A committed entry removed the member.
     #[error("the member was removed from its cluster and may lack later writes")]
     Removed,
-    /// Written by a later release.
+    /// An entry was written by a later release.
     #[error("cannot read WAL entry {index}: {cause}; start the release of detcd that wrote it")]
     Entry {
         /// Its index.
         index: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: DecodeError,
     },
-    /// By what its log holds, committed or not.
+    /// The log, including its uncommitted entries, requires a later release.
     #[error(transparent)]
     TooNew(#[from] TooNew),
-    /// No member ever counted so far.
+    /// A counter would overflow, which does not happen in practice.
     #[error("its revision, log index or term is too large to continue from")]
     Exhausted,
 }
 
-/// The state of a cluster of this member alone, as if one more entry had made it; `None` where it is the only member already
-/// and can start as ever.
+/// Returns the state of a cluster with only this member, as if one more entry had produced it. Returns `None`
+/// if this is already the only member and can start normally.
 ///
 /// # Errors
-/// The member has no state that a cluster could go on from.
+/// The member has no state that a cluster could continue from.
 pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     continue_from(me, this, recovered, None)
 }
 
-/// Like [`alone`], but the other members keep a place, and the revision follows [`revision_jump`].
+/// Like [`alone`], but reserves a slot for each other member, and advances the revision by [`revision_jump`].
 ///
 /// # Errors
-/// As `alone`.
+/// See `alone`.
 #[doc(hidden)]
 pub fn with_places(
     me: MemberId,
@@ -79,16 +82,17 @@ pub fn with_places(
     continue_from(me, this, recovered, Some(unix_secs))
 }
 
-/// How far a recovery at this time advances the highest revision that it knows.
+/// How far a recovery at this time advances the highest known revision.
 ///
-/// A fixed jump would repeat the revisions of an earlier recovery that has left no trace. This one leads to a counter that runs
-/// faster than a cluster writes. The counter stays below 10^14, which Lua's JSON encoder prints exactly, until 2057.
+/// A fixed jump would reuse the revisions of an earlier recovery that left no trace. Instead, the revision
+/// jumps to a time-based counter that advances faster than a cluster can write. The counter stays below
+/// 10^14, which Lua's JSON encoder prints exactly, until 2057.
 #[doc(hidden)]
 pub fn revision_jump(known: i64, unix_secs: u64) -> u64 {
     const START_OF_2026_SECS: u64 = 1_767_225_600;
     const PER_SEC: u64 = 100_000;
     let counter = unix_secs.saturating_sub(START_OF_2026_SECS).saturating_mul(PER_SEC);
-    // A clock that is behind, or a cluster that is ahead of the counter, leaves the fixed jump.
+    // Fall back to the fixed jump if the clock is behind or the cluster is ahead of the counter.
     counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
 }
 
@@ -105,7 +109,8 @@ fn continue_from(
     }
     let mut state = state.clone();
     let mut mine = state.members().get(&me).cloned();
-    // A change of members that may not be committed does not make it the only one: those before the change would vote on it.
+    // A possibly uncommitted membership change does not make this the only voter, because the previous voters
+    // would have to commit it.
     let mut is_alone = is_only_voter(&state, me);
     for entry in &log.entries {
         let is_committed = entry.index <= log.hard_state.commit;
@@ -132,13 +137,13 @@ fn continue_from(
     Ok(Some(state))
 }
 
-/// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost members can then
-/// join without a client's credentials, and no quorum depends on one until it has caught up.
+/// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost
+/// members can then join without a client's credentials, and no quorum depends on one until it has caught up.
 fn keep_places(state: &mut State, before: &State) {
     for old in before.members().values() {
         let peer_urls = final_urls(old);
         let is_taken = state.members.values().flat_map(final_urls).any(|url| peer_urls.contains(&url));
-        // A member that was already being replaced gets its place through its successor.
+        // A member that was already being replaced gets its slot through its successor.
         if state.removed.contains(&old.id) && !is_taken && before.replacements().of_old(old.id).is_none() {
             let id = state.replacements().begin(old, Vec::new()).member();
             state.members.insert(id, Member::new(id, peer_urls, true));
@@ -146,8 +151,9 @@ fn keep_places(state: &mut State, before: &State) {
     }
 }
 
-/// The state of a cluster of this member alone, without `lost_keys`. As with [`alone`], the history is compacted and the
-/// revision skips ahead. `state` includes the whole log, and `term` is the highest that the member may have reached.
+/// The state of a cluster of this member alone, without `lost_keys`. As with [`alone`], the history is
+/// compacted and the revision skips ahead. `state` includes the whole log, and `term` is the highest that the
+/// member may have reached.
 ///
 /// # Errors
 /// The member has no state that a cluster could continue from.
@@ -183,8 +189,9 @@ fn is_only_voter(state: &State, me: MemberId) -> bool {
     state.members().len() == 1 && state.members().get(&me).is_some_and(|me| !me.is_learner)
 }
 
-/// As if each of the others had been removed by a command. A learner that is left alone votes, or nobody would. The member
-/// says its release anew, which settles the cluster's version.
+/// Removes all other members, as if by commands. A surviving learner is promoted, because there would be no
+/// voter otherwise. The member's release is cleared so that it publishes it again, which determines the
+/// cluster version.
 fn leave_only(state: &mut State, mine: Member) {
     let me = mine.id;
     state.removed.remove(&me);
@@ -213,7 +220,7 @@ mod tests {
     use crate::membership::{InitialCluster, MembershipChange};
 
     #[test]
-    fn a_later_recovery_passes_the_revisions_of_an_earlier_one() {
+    fn later_recovery_exceeds_earlier_revisions() {
         let after = |known: i64, unix_secs| known + revision_jump(known, unix_secs).cast_signed();
         let first = after(500, 1_800_000_000);
         assert_eq!([7, first + 99_999].map(|known| after(known, 1_800_000_001)), [first + 100_000; 2]);
@@ -221,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lost_member_keeps_one_place_with_its_role() {
+    fn lost_members_get_one_slot_with_their_role() {
         let member = |id, host: &str, is_learner| (id, Member::new(id, vec![host.to_owned()], is_learner));
         let members = BTreeMap::from([
             member(MemberId(1), "survivor", false),

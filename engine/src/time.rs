@@ -1,17 +1,19 @@
-//! Time, as an argument: milliseconds since the member started, monotonic, never a wall clock.
+//! The engine's time, which is passed in as an argument: monotonic milliseconds since the member started,
+//! never wall-clock time.
 
-/// A moment, in milliseconds since the member started.
+/// An instant, in milliseconds since the member started.
 ///
-/// Only the shell reads a clock. It hands the engine a `Time` that never goes back; a clock that jumps forward
-/// (a paused process) is seen as one large step. Nothing in the replicated state is a `Time`: members would differ.
+/// Only the server reads a clock. The `Time` that it passes to the engine never decreases, and a forward jump
+/// (a paused process) appears as one large step. The replicated state contains no `Time`, because it would
+/// differ between members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
-    /// The moment the member started.
+    /// The instant at which the member started.
     pub const ZERO: Time = Time(0);
 
-    /// A moment `ms` milliseconds after the start.
+    /// The instant `ms` milliseconds after the start.
     pub const fn from_ms(ms: u64) -> Time {
         Time(ms)
     }
@@ -21,13 +23,13 @@ impl Time {
         self.0
     }
 
-    /// The moment `ms` later; the far end of time where that would overflow.
+    /// Adds `ms` milliseconds, saturating on overflow.
     #[must_use]
     pub const fn plus_ms(self, ms: u64) -> Time {
         Time(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds from `earlier` to here; zero if `earlier` is in fact later.
+    /// Milliseconds elapsed since `earlier`, or zero if `earlier` is later than `self`.
     pub const fn ms_since(self, earlier: Time) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -1,4 +1,4 @@
-//! The write-ahead log as bytes: segments of records, one chain of checksums through all of them.
+//! The format of the write-ahead log: segments of records, linked by a single chain of checksums.
 //!
 //! ```text
 //!   segment 7                                            segment 8
@@ -8,26 +8,27 @@
 //!       └──────┘  └─────┘  └── ...        └─────────────────┘  └─────┘     previous checksum, part of the next
 //! ```
 //!
-//! This is the pure half: what is written and what was read. The shell moves the bytes, and owes the codec this:
-//! - A segment appears under its name whole and durable as far as its header, and only when every record of the one
-//!   before it is durable. Old segments go from the front, once a durable snapshot covers all entries in them.
-//! - Records are written at `Chain::end_offset`, in order; what lies behind them is zeros. A torn tail is overwritten with
-//!   zeros (and they are made durable) before anything is written there.
-//! - Each batch says how much of its segment was durable when it was written (`synced_bytes`). Once a batch is durable
-//!   and nothing else waits to be written, a *closing record* follows it (`encode_closing`), which needs no sync.
-//! - A file is as long as its header says (`segment_bytes`) from the start, and never cut.
+//! This module only encodes and decodes. The server performs the I/O, and must guarantee the following:
+//! - A segment gets its final name only once its header and every record of the previous segment are durable.
+//!   Segments are deleted oldest first, once a durable snapshot covers all their entries.
+//! - Records are written in order, at `Chain::end_offset`, and the rest of the file is zeros. A torn tail is
+//!   zeroed and synced before anything is written over it.
+//! - Each batch records how much of its segment was durable when it was written (`synced_bytes`). Once a
+//!   batch is durable and no other write is pending, a *closing record* is appended (`encode_closing`), which
+//!   needs no sync.
+//! - A file is created with the length in its header (`segment_bytes`), and is never truncated.
 //!
-//! **Torn tail or corruption?** A record that does not check out may be a write that the crash interrupted: nobody
-//! was told of it, it is cut. Or it was durable once and the disk lost it: then an acknowledged write or a vote is
-//! gone, and to go on would break the promise to the rest of the cluster. A later record that says "when I was
-//! written, everything up to there was durable" proves the second. Every record can be recognized without those
-//! before it (its checksum covers its segment, its offset and the checksum before it, which it carries), so the
-//! proof is found behind any damage. The closing record proves it of the last batch. What cannot be told apart: damage
-//! to a last batch whose closing record never reached the disk. It is on its way there when the log is idle, for as long
-//! as the operating system keeps what it is not told to sync (Linux: 30 s); while the log is busy, the next batch takes
-//! its place.
+//! **Torn tail or corruption?** An invalid record may be a write that a crash interrupted. Such a write was
+//! never acknowledged, and is discarded. Or the record was durable and the disk lost it, in which case an
+//! acknowledged write or a vote is gone, and continuing would violate Raft's durability guarantee. A later
+//! record whose `synced_bytes` covers the invalid one proves the second case. Every record can be verified
+//! without its predecessors (its checksum covers its segment, its offset and the previous checksum, which it
+//! stores), so this proof can be found after any damage. The closing record provides it for the last batch.
+//! The only ambiguous case is damage to a last batch whose closing record never reached the disk. On an idle
+//! log, that window lasts until the operating system writes back unsynced data (30 s on Linux). On a busy
+//! log, the next batch serves as the proof.
 //!
-//! Byte by byte in docs/data-format.md.
+//! See docs/data-format.md for the byte layout.
 
 mod checksums;
 mod reader;
@@ -52,47 +53,48 @@ use bytes::Bytes;
 pub const MAGIC: [u8; 8] = *b"detcdwal";
 /// The format this release writes. The server migrates format 1 at startup.
 pub const VERSION: u32 = 2;
-/// Of a segment's header: what `encode_header` writes.
+/// The size of a segment header, as written by `encode_header`.
 pub const HEADER_BYTES: usize = 100;
 
-/// What a segment says of itself, enough to be the oldest one kept.
+/// A segment's header. It has enough information to read the log if all older segments are deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Whose log it is.
+    /// The cluster that owns the log.
     pub cluster: ClusterId,
-    /// Whose log it is.
+    /// The member that owns the log.
     pub member: MemberId,
-    /// Whose log it is.
+    /// The incarnation of that member's data directory.
     pub incarnation: Incarnation,
-    /// Counts up by one.
+    /// The segment's sequence number, which increases by one.
     pub number: u64,
-    /// The last checksum of the segment before it; 0 for a log's first.
+    /// The last checksum of the previous segment; 0 for the first segment of a log.
     pub previous: u32,
-    /// Where the log stood: older segments are not needed to know it.
+    /// The state of the log at the start of this segment, so that older segments are not needed.
     pub tail: LogTail,
-    /// The length of the file, in bytes: a shorter one was cut.
+    /// The length of the file in bytes. A shorter file has been truncated.
     pub segment_bytes: u64,
 }
 
-/// Which segment is to be read.
+/// The expected identity of a segment that is being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpectedSegment {
     /// This member's cluster.
     pub cluster: ClusterId,
     /// This member.
     pub member: MemberId,
-    /// Of this data directory.
+    /// The incarnation of this data directory.
     pub incarnation: Incarnation,
-    /// As the file is named.
+    /// The sequence number in the file name.
     pub number: u64,
-    /// The last checksum of the segment before it (`Chain::checksum`); `None` for the oldest one kept.
+    /// The last checksum of the previous segment (`Chain::checksum`); `None` for the oldest retained segment.
     pub previous: Option<u32>,
 }
 
-/// Where the next record goes, and what its checksum continues.
+/// The offset of the next record, and the checksum that it chains from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The header's checksum, part of every record's: a record of another segment never fits here.
+    /// The header's checksum. It is included in every record's checksum, so that a record from another
+    /// segment is never valid here.
     segment: u32,
     checksum: u32,
     end_offset: u64,
@@ -108,77 +110,78 @@ impl Chain {
         self.end_offset
     }
 
-    /// The checksum of the last record, or of the header: what the next segment's header carries.
+    /// The checksum of the last record, or of the header if there is none. The next segment's header stores
+    /// it.
     pub fn checksum(&self) -> u32 {
         self.checksum
     }
 }
 
-/// Why a segment was not read. Each is for an operator: the shell adds the file's name.
+/// Why a segment could not be read. The messages are for operators, and the server adds the file name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// Not a segment.
+    /// The file is not a WAL segment.
     #[error("not a write-ahead log: magic {MAGIC:?} expected, {found:?} found")]
     Magic {
-        /// Instead of the magic.
+        /// The bytes found in place of the magic number.
         found: Vec<u8>,
     },
     /// Written by a release with another format.
     #[error("unsupported WAL format {found}: this release reads format {VERSION}")]
     Version {
-        /// Instead of `VERSION`.
+        /// The segment's format version.
         found: u32,
     },
-    /// The header is not as it was written.
+    /// The header is corrupt.
     #[error("header checksum mismatch: {expected:#010x} stored, {found:#010x} computed")]
     HeaderChecksum {
-        /// As the header says.
+        /// The checksum stored in the header.
         expected: u32,
-        /// As computed.
+        /// The computed checksum.
         found: u32,
     },
-    /// Of another cluster, member or directory, or in another file than it was written to.
+    /// The segment belongs to another cluster, member or data directory, or its file was renamed.
     #[error("{what} {expected} expected, {found} found")]
     Identity {
-        /// What differs.
+        /// The field that differs.
         what: &'static str,
-        /// As the data directory says.
+        /// The value expected from the data directory.
         expected: String,
-        /// As the segment says.
+        /// The value in the segment.
         found: String,
     },
     /// The file ends before the segment does.
     #[error("segment is truncated: {found} bytes long, expected {expected}; records may be lost")]
     Short {
-        /// As the header says.
+        /// The length recorded in the header.
         expected: u64,
         /// The length of the file.
         found: u64,
     },
-    /// A record that was durable is not there any more.
+    /// A record that was durable is corrupt or missing.
     #[error("corrupt record at offset {offset}: {problem}; {proof}")]
     Corrupt {
         /// Where the record starts.
         offset: u64,
         /// What is wrong with it.
         problem: String,
-        /// How it is known that it was durable.
+        /// The evidence that the record was durable.
         proof: String,
     },
-    /// Whole by its checksum, and yet not what this release writes.
+    /// The record has a valid checksum, but this release cannot decode it.
     #[error("record at offset {offset}: {problem}")]
     Record {
         /// Where the record starts.
         offset: u64,
-        /// The field.
+        /// The decoding error.
         problem: DecodeError,
     },
-    /// The header ends early or holds something else.
+    /// The header is truncated or malformed.
     #[error("header: {0}")]
     Header(#[from] DecodeError),
 }
 
-/// A segment's first bytes, and the chain that its records continue.
+/// Encodes a segment header, and returns it with the checksum chain for the segment's records.
 pub fn encode_header(header: &SegmentHeader) -> (Vec<u8>, Chain) {
     let mut out = MAGIC.to_vec();
     out.put_u32_field(VERSION);
@@ -197,7 +200,7 @@ pub fn encode_header(header: &SegmentHeader) -> (Vec<u8>, Chain) {
     (out, Chain::after_header(checksum, HEADER_BYTES))
 }
 
-/// Reads what `encode_header` wrote, and whether it is the segment that was asked for.
+/// Decodes a header written by `encode_header`, and checks that it belongs to the expected segment.
 pub(crate) fn read_header(
     bytes: &Bytes,
     expected: &ExpectedSegment,

@@ -1,4 +1,4 @@
-//! This member's own condition: how long its disk takes, and whether it is full, damaged, degraded or stale.
+//! This member's own condition: its disk latency, and whether it is full, damaged, degraded or stale.
 
 use super::latency::Latency;
 use super::timing::{SLOW_WAL_MS, Timing};
@@ -21,13 +21,14 @@ pub enum DiskWork {
 }
 
 impl DiskWork {
-    /// In the order of their discriminants.
+    /// All variants, in the order of their discriminants.
     pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
     /// No write is applied while one of these hangs.
     const BLOCKING: [DiskWork; 2] = [DiskWork::Wal, DiskWork::Load];
 }
 
-/// A member's condition at the end of a turn. The health endpoints, the doctor, the log and the metrics all read it.
+/// A member's condition at the end of a turn. The health endpoints, the doctor, the log and the metrics all
+/// read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
@@ -51,12 +52,13 @@ pub struct Health {
     pub is_damaged: bool,
     /// The member has isolated itself from a second history.
     pub has_conflict: bool,
-    /// Commits depend on the witness, as the leader last said.
+    /// Commits depend on the witness, according to the leader's last probe.
     pub is_degraded: bool,
 }
 
 impl Health {
-    /// Whether clients should use this member. A quorum of full disks does not count, because deletes must get through.
+    /// Whether clients should use this member. A quorum of full disks does not make it false, because deletes
+    /// must still be served.
     pub fn can_serve(&self) -> bool {
         !(self.are_writes_blocked()
             || self.is_leaderless
@@ -81,10 +83,10 @@ pub(crate) struct Condition {
     timing: Timing,
     /// Indexed by `DiskWork`.
     latencies: [Latency; 4],
-    /// The WAL writes in flight that have records. The others only order messages.
+    /// The in-flight WAL writes that contain records. Other writes only order messages.
     writes: VecDeque<PersistId>,
     catch_up_read: Option<u64>,
-    /// The commit index that later entries are waiting behind, and since when.
+    /// The commit index while later entries are uncommitted, and when that wait began.
     commit_wait: Option<(u64, Time)>,
     leader_wait: LeaderWait,
     forward_wait: ForwardWait,
@@ -98,7 +100,8 @@ pub(crate) struct Condition {
     pub(crate) needed_revision: Option<i64>,
     /// Some values cannot be read.
     pub(crate) is_damaged: bool,
-    /// Commits depend on the witness. A leader keeps its predecessor's verdict until it has its own.
+    /// Commits depend on the witness. A new leader keeps its predecessor's value until it has determined its
+    /// own.
     pub(crate) is_degraded: bool,
     /// The witness has refused its vote in this turn, because this member lacks entries.
     pub(crate) is_stale: bool,
@@ -125,7 +128,7 @@ impl Condition {
         }
     }
 
-    /// Does nothing while such work is in progress.
+    /// Starts timing an operation, unless one of this kind is already in progress.
     pub(crate) fn begin(&mut self, now: Time, work: DiskWork) {
         self.latencies[work as usize].begin(now);
     }
@@ -139,7 +142,8 @@ impl Condition {
         self.begin(now, DiskWork::Wal);
     }
 
-    /// The writes that remain share the next sync, which begins now.
+    /// Marks the writes up to `id` as finished. The remaining ones share the next sync, which is timed from
+    /// `now`.
     pub(crate) fn write_ended(&mut self, now: Time, id: PersistId) {
         let done = self.writes.partition_point(|write| *write <= id);
         if done > 0 {
@@ -205,7 +209,7 @@ impl Condition {
         self.latency(work).pending_ms(now) >= self.timing.hung_ms
     }
 
-    /// Whether the operation in progress was overdue at a time, which may be in the past.
+    /// Whether the operation in progress was overdue at time `at`, which may be in the past.
     pub(super) fn is_stalled(&self, at: Time, work: DiskWork) -> bool {
         let limit_ms = match work {
             DiskWork::Checkpoint if !self.are_buffers_full => self.timing.checkpoint_ms,
@@ -235,7 +239,7 @@ mod tests {
     type Fault = fn(&mut Condition);
 
     #[test]
-    fn only_damage_a_second_history_and_hung_writes_stop_a_member_from_serving() {
+    fn only_blocking_faults_stop_serving() {
         let (timing, now) = (Timing::of(&config(1)), Time::from_ms(3000));
         let faults: [(Fault, bool); 12] = [
             (|own| [0, 3000].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), false, 0)), false),

@@ -1,7 +1,8 @@
 //! Exchanges probes and reports with the other members, and turns them into actions for the engine.
 //!
-//! Raft replaces a leader only when it falls silent, and a leader with a hung disk or slow links does not. So the leader
-//! probes the others, once per election timeout, and at every check while it suspects itself.
+//! Raft replaces a leader only when its messages stop, but a leader with a hung disk or slow links keeps
+//! sending them. The leader therefore probes the other members once per election timeout, and at every check
+//! while it suspects a local fault.
 
 use super::condition::{Condition, DiskWork, Health};
 use super::link::Link;
@@ -16,16 +17,16 @@ use crate::raft::Driver;
 use crate::time::Time;
 use std::collections::BTreeSet;
 
-/// `Report::probed_at` of a report that answers no probe.
+/// The `Report::probed_at` of an unsolicited report.
 const UNASKED: Time = Time::ZERO;
 /// A member that has ignored this many probes, but responds to Raft, runs an earlier release.
 const IGNORED_PROBES_MAX: u32 = 20;
 
-/// What the engine must do, before it calls the coordinator again.
+/// An action that the engine must carry out before it calls the coordinator again.
 #[derive(Debug)]
 pub(crate) enum Action {
     Send(MemberId, Message),
-    /// Log that the member cannot take part.
+    /// Log that the member cannot participate, with the reason.
     Reject(MemberId, &'static str),
     /// Whether to campaign later than the others.
     SetReluctant(bool),
@@ -34,10 +35,11 @@ pub(crate) enum Action {
     /// The witness completes quorums in place of these members.
     SetSlow(BTreeSet<MemberId>),
     HandOver(Handover),
-    /// Writes wait during a transfer, and the fault that caused it may lose its message.
+    /// Resend a transfer request. Writes are blocked during a transfer, and the fault that caused it may also
+    /// drop the message.
     RepeatTransfer {
         to: MemberId,
-        /// That limits throughput, which only lossy links justify.
+        /// Also resend the entries. This limits throughput, so it is used only for lossy links.
         resends_entries: bool,
     },
 }
@@ -52,9 +54,9 @@ pub(crate) struct Coordinator {
     ticks: u64,
     probe_at: Time,
     measures_links_until: Time,
-    /// The present leader's last probe, which may be this member's own.
+    /// The current leader's last probe, which may be this member's own.
     leader_probe: Probe,
-    /// The leader that was told that this member's disk is full.
+    /// The leader that has been notified of this member's full disk.
     told_of_full_disk: Option<MemberId>,
     pub(crate) actions: Vec<Action>,
 }
@@ -77,7 +79,7 @@ impl Coordinator {
         }
     }
 
-    /// What was measured under another leader says nothing about this one.
+    /// Discards the measurements, because those taken under another leader do not apply to the new one.
     pub(crate) fn leader_changed(&mut self, now: Time) {
         self.peers.leader_changed(now);
         self.succession.leader_changed();
@@ -115,7 +117,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether this follower measures its links, which needs punctual ticks.
+    /// Whether this follower is measuring its links, which requires timely ticks.
     pub(crate) fn is_measuring_links(&self, now: Time) -> bool {
         now < self.measures_links_until
     }
@@ -150,7 +152,8 @@ impl Coordinator {
         self.consider_handover(now, raft);
     }
 
-    /// A leader does not wait for the next check, because writes would use up the rest of its WAL.
+    /// Records whether the WAL has room. A leader without room considers a handover immediately, because
+    /// writes would use up the rest of its WAL before the next check.
     pub(crate) fn on_log_room(&mut self, now: Time, raft: &Driver, has_room: bool) {
         self.condition.has_log_room = has_room;
         if !has_room {
@@ -169,7 +172,7 @@ impl Coordinator {
         }
     }
 
-    /// For a leader that stops or is removed. `None` on a follower.
+    /// The successor of a leader that is stopping or being removed. `None` on a follower.
     pub(crate) fn successor(&self, now: Time, raft: &Driver) -> Option<MemberId> {
         self.evidence(now, raft).best_successor()
     }
@@ -179,7 +182,8 @@ impl Coordinator {
         Evidence { now, timing, condition, peers, followers: raft.voting_followers() }
     }
 
-    /// Spreads the news of a full disk at once. Under load, the rest of the WAL would be used up before the next probe.
+    /// Reports a full disk immediately. Under load, the rest of the WAL would be used up before the next
+    /// probe.
     pub(crate) fn announce_full_disk(&mut self, now: Time, raft: &Driver) {
         if raft.is_leader() {
             if !self.leader_probe.is_quorum_full && self.is_quorum_full(raft) {
@@ -195,7 +199,7 @@ impl Coordinator {
         }
     }
 
-    /// Tells the followers at once when degraded mode begins or ends.
+    /// Notifies the followers immediately when degraded mode begins or ends.
     pub(crate) fn announce_degraded_mode(&mut self, now: Time, raft: &Driver) {
         let is_degraded =
             raft.is_degraded().unwrap_or(self.condition.is_degraded) && self.peers.has_witness();
@@ -260,7 +264,7 @@ impl Coordinator {
             return;
         }
         let is_obsolete = peer.report.as_ref().is_some_and(|last| last.probed_at > report.probed_at);
-        // A time in the future answers a probe from before a restart.
+        // A time in the future means that the probe was sent before this member restarted.
         if is_obsolete || report.probed_at > now {
             return;
         }
@@ -310,7 +314,8 @@ impl Coordinator {
         alive.filter_map(|(_, peer)| peer.report.as_ref()?.needed_revision).min()
     }
 
-    /// For a leader. A member that is down counts only if it has raised the alarm, so that no other can keep writes blocked.
+    /// Whether all members have room. Only valid on the leader. A member that is down counts only if it
+    /// raised the alarm, so that no other failed member can keep writes blocked.
     pub(crate) fn all_have_room(&self, now: Time, raisers: &BTreeSet<MemberId>) -> bool {
         self.condition.has_clear_room
             && self.peers.with_role(Role::holds_data).all(|(member, peer)| {
@@ -321,7 +326,8 @@ impl Coordinator {
             })
     }
 
-    /// Whether a write would need a member whose disk is full. What is left of its WAL must be kept for deletes.
+    /// Whether committing a write would need a member whose disk is full. The rest of that member's WAL must
+    /// be reserved for deletes.
     pub(crate) fn is_quorum_full(&self, raft: &Driver) -> bool {
         if !raft.is_leader() {
             return self.leader_probe.is_quorum_full;
@@ -331,7 +337,8 @@ impl Coordinator {
         self.peers.iter().any(|(_, peer)| peer.is_full()) && with_room() < self.peers.quorum()
     }
 
-    /// Whether a client that requires a leader may use this member. It may not once the cluster has gone on without its WAL.
+    /// Whether a client that requires a leader may use this member. False if its WAL is hung and the cluster
+    /// has committed entries without it.
     pub(crate) fn has_leader(&self, now: Time, raft: &Driver) -> bool {
         let is_left_behind =
             self.condition.is_hung(now, DiskWork::Wal) && raft.committed() > raft.persisted_index();
@@ -370,7 +377,8 @@ impl Coordinator {
         peer.next_snapshot_at = now.plus_ms(self.timing.snapshot_retry_ms(peer.failed_snapshots));
     }
 
-    /// Whether the member may get a snapshot now. This also keeps earlier releases from joining a cluster that has a witness.
+    /// Whether a snapshot may be sent to the member now. This also prevents earlier releases from joining a
+    /// cluster that has a witness.
     pub(crate) fn admits_snapshot_for(&mut self, now: Time, member: MemberId) -> bool {
         let (has_witness, peer) = (self.peers.has_witness(), self.peers.entry(member));
         if !has_witness || peer.protocol >= Protocol::WITNESS {
@@ -393,7 +401,7 @@ mod tests {
     use crate::memory_member::config;
 
     #[test]
-    fn a_reported_protocol_expires_while_its_member_ignores_probes() {
+    fn reported_protocol_expires_if_probes_are_ignored() {
         let (Coordinator { mut peers, timing, .. }, id) = (Coordinator::new(&config(1), 0), MemberId(2));
         peers.set_members(&[(id, Member::new(id, Vec::new(), false))].into());
         assert!(!peers.all_support(Protocol::WITNESS));

@@ -1,13 +1,17 @@
-//! Checks that this member and its peers have one [history](crate::history) (I29) and equal states (I5).
+//! Checks that this member and its peers share one [history](crate::history) (I29) and have equal states
+//! (I5).
 //!
-//! Two histories may both hold acknowledged writes, so only an operator can choose. Nothing here deletes data, which makes every
-//! action safe if its evidence is wrong. There are three:
+//! Two histories may both hold acknowledged writes, so only an operator can choose between them. Nothing here
+//! deletes data, so every action is safe even if its evidence is wrong. There are three actions:
 //!
-//! - A Raft message from another history is rejected. Each request carries the ID of an epoch, which extends Raft's comparison of terms.
-//! - A member that another history's quorum would overwrite *isolates* itself. It serves nothing, and stays out of Raft.
+//! - A Raft message from another history is rejected. Each request carries an epoch ID, which extends Raft's
+//!   comparison of terms.
+//! - A member whose log would be overwritten by another history's quorum *isolates* itself. It serves no
+//!   requests, and does not participate in Raft.
 //! - A side with a quorum raises the alarm, which stops its writes and linearizable reads.
 //!
-//! Whenever a member rejects a Raft message, the two exchange their histories, and `verdict` decides.
+//! Whenever a member rejects a Raft message, it exchanges histories (*claims*) with the sender, and `verdict`
+//! decides on the action.
 
 mod hashes;
 mod legacy;
@@ -33,18 +37,19 @@ const ALARMING: &str = "raising the CORRUPT alarm; delete no data directory";
 const CONTINUING: &str = "this member rejects that history, and continues with its own";
 const SEARCHED_ENTRIES_MAX: u64 = 64;
 
-/// I33: what a member has found. The server stores it, and passes it to the next start.
+/// I33: the integrity faults that a member has detected. The server persists them, and passes them to the
+/// next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// A second history would overwrite this one. It lasts until an operator recovers the member.
+    /// A second history would overwrite this one. Stays set until an operator recovers the member.
     pub is_isolated: bool,
-    /// There is a second history. It lasts until this one has the alarm.
+    /// A second history exists. Stays set until the alarm is raised in this history.
     pub is_alarm_due: bool,
-    /// A majority had another state. It lasts until a majority has the same.
+    /// A majority had a different state. Stays set until a majority has the same state as this member.
     pub has_diverged: bool,
 }
 
-/// The member, as of one call.
+/// A read-only view of the member for the duration of one call.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) now: Time,
@@ -54,18 +59,19 @@ pub(crate) struct Context<'a> {
     pub(crate) peers: &'a Peers,
 }
 
-/// What the engine must do, before it calls `Integrity` again.
+/// An action that the engine must carry out before it calls `Integrity` again.
 #[derive(Debug)]
 pub(crate) enum Action {
     Send(MemberId, PeerBody),
-    /// It is addressed to the directory that has sent a message, which need not be the recorded one.
+    /// Send a response to the incarnation that sent the original message, which may differ from the recorded
+    /// one.
     Respond(PeerMessage),
     Log(MemberId, String),
-    /// Leave Raft.
+    /// Stop participating in Raft.
     Quarantine,
-    /// Propose the alarm, which names this member.
+    /// Propose the alarm for the given member.
     RaiseAlarm(MemberId),
-    /// Forward the alarm to this leader.
+    /// Forward the alarm to the given leader.
     RequestAlarm(MemberId),
     Exit(Diverged),
     /// Restart to fetch the state, which sets this member's files aside.
@@ -74,15 +80,16 @@ pub(crate) enum Action {
 
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
-    /// The reason.
+    /// The reason for the isolation, if this member is isolated.
     isolation: Option<String>,
-    /// The member that the alarm will name, and when it is proposed next.
+    /// The member to raise the alarm for, and when to propose it next.
     due_alarm: Option<(MemberId, Time)>,
-    /// A claim has called for the alarm, which may be raised already.
+    /// A claim revealed a fork that requires the alarm, which may already be raised.
     has_met_fork: bool,
     /// The latest term of a leader that this isolated member has rejected, and the number of its messages.
     rejected: (u64, u64),
-    /// Until when each member gets no further claim, except in response to its own.
+    /// Rate-limits claims: no claim is sent to a member before this time, except in response to one of its
+    /// own.
     claimed: BTreeMap<MemberId, Time>,
     hashes: Hashes,
     pub(crate) actions: Vec<Action>,
@@ -95,7 +102,8 @@ impl Context<'_> {
         self.state.history().clone().followed_by(committed)
     }
 
-    /// Of this member's log, whether committed or not. A log has at most one epoch of each term.
+    /// The epoch ID of a term in this member's log, whether committed or not. A log has at most one epoch per
+    /// term.
     fn epoch_id(&self, term: u64) -> Option<EpochId> {
         match term <= self.state.applied().1 {
             true => self.state.history().id_of(term),
@@ -103,7 +111,8 @@ impl Context<'_> {
         }
     }
 
-    /// Adds the ID of the epoch that a request refers to, or to a snapshot its history. Earlier releases ignore both.
+    /// Attaches the relevant epoch ID to a request, or the history to a snapshot. Earlier releases ignore
+    /// both.
     pub(crate) fn stamp(&self, to: MemberId, message: &mut RaftMessage) {
         if let Some(id) = stamped_term(message).and_then(|term| self.epoch_id(term)) {
             message.priority = id.number().cast_signed();
@@ -112,7 +121,7 @@ impl Context<'_> {
         }
     }
 
-    /// A term that has had one leader in the sender's log, and another in this member's.
+    /// Finds a term that has different leaders in the sender's log and in this member's.
     fn term_of_two_leaders(&self, message: &RaftMessage) -> Option<u64> {
         let differs = |term, theirs: Option<EpochId>| {
             theirs.is_some_and(|theirs| self.epoch_id(term).is_some_and(|own| own != theirs))
@@ -140,7 +149,8 @@ impl Context<'_> {
         Claim { history, has_quorum, last_write_index: self.last_write_index(), other }
     }
 
-    /// An upper bound, because it reads only the last entries.
+    /// The index of the last committed write. This is an upper bound, because only the newest entries are
+    /// searched.
     fn last_write_index(&self) -> u64 {
         let is_housekeeping = |proposal: &Proposal| {
             matches!(
@@ -170,7 +180,7 @@ impl Context<'_> {
         })
     }
 
-    /// A witness knows no IDs, and has no data to compare.
+    /// Whether to compare with this member. A witness has no epoch IDs and no data to compare.
     fn compares_with(&self, member: MemberId) -> bool {
         !member.is_witness() && !self.config.member.is_witness()
     }
@@ -180,7 +190,7 @@ impl Context<'_> {
     }
 }
 
-/// The term whose ID the message carries.
+/// The term whose epoch ID the message carries.
 fn stamped_term(message: &RaftMessage) -> Option<u64> {
     match message.kind {
         RaftMessageKind::Append | RaftMessageKind::Vote | RaftMessageKind::PreVote => Some(message.log_term),
@@ -232,7 +242,7 @@ impl Integrity {
         }
     }
 
-    /// Raises the alarm in this member's own history, because `member` has another.
+    /// Raises the alarm in this member's history, because `member` has a different one.
     pub(crate) fn raise_alarm(&mut self, cx: Context<'_>, member: MemberId) {
         if !cx.has_alarm() {
             self.due_alarm.get_or_insert((member, cx.now));
@@ -250,7 +260,7 @@ impl Integrity {
         }
     }
 
-    /// Fails for a message that Raft must not see.
+    /// Fails if the message must not be passed to Raft.
     pub(crate) fn check_raft(
         &mut self,
         cx: Context<'_>,
@@ -270,8 +280,9 @@ impl Integrity {
             self.isolate(&evidence);
         }
         let Some(reason) = self.isolation.clone().filter(|_| is_from_leader(message)) else { return Ok(()) };
-        // This member cannot see whether the alarm was applied, so it asks at growing intervals. Unlike a claim, that also works
-        // for a witness, with an earlier release, and after the other history has gone. An unused restore has no write to defend.
+        // This member cannot see whether the alarm was applied, so it requests it with exponential backoff.
+        // Unlike a claim, this also works for a witness, with an earlier release, and after the other history
+        // is gone. An unused restore has no writes to protect.
         self.rejected = (message.term, 1).max((self.rejected.0, self.rejected.1 + 1));
         if self.rejected.1.is_power_of_two() && !cx.state.history().ends_with_choice() {
             self.actions.push(Action::RequestAlarm(from));
@@ -307,14 +318,15 @@ impl Integrity {
         Ok(())
     }
 
-    /// A Raft message was rejected, so its sender may have another history. Returns the reason if that is certain already.
+    /// Handles a rejected Raft message, whose sender may have another history. Returns the reason if that is
+    /// already certain.
     pub(crate) fn on_rejected(&mut self, cx: Context<'_>, message: &PeerMessage) -> Option<String> {
         let from = message.from;
         if cx.standing(message) == Standing::NeverAdded
             && message.to_incarnation != Some(cx.config.incarnation)
         {
-            // Anybody can send this. But the first member of a grown cluster founds that cluster again if it starts empty, and the
-            // others cannot know its new incarnation.
+            // Any sender can produce this message. However, the first member of a cluster that has since
+            // grown bootstraps it again if it starts empty, and the others cannot know its new incarnation.
             let is_founder = cx.state.members().len() == 1
                 && cx.state.removed().is_empty()
                 && cx.state.history().was_founded();
@@ -333,12 +345,14 @@ impl Integrity {
         None
     }
 
-    /// A witness cannot raise an alarm, but its side needs its vote for that. It must not leave if a recovery lacks its entries.
+    /// Sends a claim to a removed witness. The witness cannot raise an alarm, but its side needs its vote to
+    /// do so. It must not exit if a recovery lacks its entries.
     pub(crate) fn on_removed_witness(&mut self, cx: Context<'_>, message: &PeerMessage) {
         self.actions.push(cx.response(message, true));
     }
 
-    /// A claim needs no more than this member's incarnation, which only those know that it has sent to.
+    /// Handles a peer's claim. The claim only has to carry this member's incarnation, which is known only to
+    /// the recipients of its messages.
     pub(crate) fn on_claim(
         &mut self,
         cx: Context<'_>,
@@ -351,7 +365,8 @@ impl Integrity {
             return;
         }
         if cx.config.member.is_witness() {
-            // Its terms could match by chance, and it does not record which of its entries are committed.
+            // A witness's terms could match by coincidence, and it does not record which of its entries are
+            // committed.
             self.has_met_fork |= theirs.history.has_skipped(cx.raft.last_index());
             return;
         }
@@ -367,7 +382,7 @@ impl Integrity {
         };
         let evidence = format!("member {from} has another one from entry {index} on");
         let reason = match verdict {
-            // The reason for its isolation is logged with each message of the leader.
+            // The reason for the isolation is already logged for each message from the leader.
             _ if self.isolation.is_some() => return,
             Verdict::Continue => explain(&evidence, CONTINUING),
             Verdict::Alarm => {

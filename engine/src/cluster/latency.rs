@@ -13,7 +13,7 @@ pub(super) struct Latency {
 }
 
 impl Latency {
-    /// Does nothing while an operation is in progress.
+    /// Starts timing an operation, unless one is already in progress.
     pub(super) fn begin(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }
@@ -25,7 +25,7 @@ impl Latency {
         }
     }
 
-    /// How long the operation in progress had been running at a time, which may be in the past.
+    /// How long the operation in progress had been running at time `at`, which may be in the past.
     pub(super) fn pending_ms(&self, at: Time) -> u64 {
         self.since.map_or(0, |since| at.as_ms().saturating_sub(since.as_ms()))
     }

@@ -1,21 +1,24 @@
-//! The quality of the link to one member: which of the last 64 probes were not answered by the next check.
+//! The quality of the link to one member, measured by which of the last 64 probes had no response by the next
+//! check.
 
 use crate::time::Time;
 
-/// Of the last 16 probes, or as separate incidents among all. TCP hides much packet loss, so a lossy link is often on time.
+/// A link is bad with this many late probes among the last 16, or this many separate incidents among all 64.
+/// TCP hides much packet loss, so a lossy link is often on time.
 const LATE_WHEN_BAD: u32 = 4;
 const SAMPLES_WHEN_GOOD: u32 = 8;
-/// Fewer than the checks for which a slow WAL must last, so that its handover knows of a dead link.
+/// Lower than the number of checks that a slow WAL must persist for, so that a dead link is detected before
+/// the resulting handover.
 const UNANSWERED_WHEN_DEAD: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
-    /// When the probe that the next check scores was sent, and whether it was answered.
+    /// The send time of the probe that the next check scores, and whether it got a response.
     probe: Option<(Time, bool)>,
     /// One bit per probe.
     late: u64,
     samples: u32,
-    /// The probes since the last answer, however late that was.
+    /// The number of probes since the last response, however late that was.
     unanswered: u32,
 }
 
@@ -31,7 +34,7 @@ impl Link {
         }
     }
 
-    /// A member that was itself delayed learns nothing about the link.
+    /// Scores the last probe, unless this member was itself delayed, which makes the sample meaningless.
     pub(super) fn score(&mut self, is_punctual: bool) {
         if let Some((_, is_answered)) = self.probe.take().filter(|_| is_punctual) {
             self.late = self.late << 1 | u64::from(!is_answered);
@@ -44,18 +47,20 @@ impl Link {
         self.late as u32 != 0
     }
 
-    /// One outage makes many probes late, and is soon forgotten.
+    /// The number of recent faults. A single outage makes many probes late, but soon counts as only one.
     fn faults(self) -> u32 {
         let incidents = (self.late & !(self.late >> 1)).count_ones();
         incidents.max((self.late as u16).count_ones())
     }
 
-    /// Fewer samples than `is_good` needs, so an outage has left them by the time the member that returned has measured its links.
+    /// Whether a recent probe was late. It examines fewer samples than `is_good` needs, so an outage has aged
+    /// out by the time the returning member has measured its links.
     pub(super) fn was_just_late(self) -> bool {
         self.late.trailing_zeros() < SAMPLES_WHEN_GOOD - 2
     }
 
-    /// A link that is no longer suspect is rarely probed, so its old incidents would count for long.
+    /// Whether the link is bad. It must also be suspect, because other links are rarely probed and their old
+    /// incidents would count for too long.
     pub(super) fn is_bad(self) -> bool {
         self.is_suspect() && self.faults() >= LATE_WHEN_BAD
     }

@@ -1,4 +1,4 @@
-//! What this member knows of each of the others.
+//! This member's view of each of its peers.
 
 use super::condition::DiskWork;
 use super::link::Link;
@@ -11,23 +11,23 @@ use crate::peer_message::{Protocol, Report};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
-/// All but `role` and `heard_at` is forgotten when the leader changes.
+/// A peer's state. Everything except `role` and `heard_at` is reset when the leader changes.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     /// `None` for a member whose addition is not applied here yet.
     role: Option<Role>,
     heard_at: Option<Time>,
     pub(super) protocol: Protocol,
-    /// When it last reported `protocol`.
+    /// When the peer last reported `protocol`.
     pub(super) reported_at: Time,
     pub(super) link: Link,
-    /// Only a leader keeps it.
+    /// The peer's last report. Only the leader stores it.
     pub(super) report: Option<Report>,
-    /// Since when it has had a higher priority than this leader, and been as healthy.
+    /// Since when the peer has had a higher priority than this leader and been equally healthy.
     pub(super) preferred_since: Option<Time>,
-    /// How often it was denied a snapshot because of its protocol.
+    /// The number of snapshots withheld from the peer because of its protocol.
     pub(super) withheld_snapshots: u32,
-    /// Since the last one that was delivered.
+    /// The number of failed snapshots since the last one that was delivered.
     pub(super) failed_snapshots: u32,
     pub(super) next_snapshot_at: Time,
     pub(super) disk: SlowDisk,
@@ -53,7 +53,8 @@ pub(crate) struct Peers {
     timing: Timing,
     all: BTreeMap<MemberId, Peer>,
     leader_changed_at: Time,
-    /// Silence before this may be due to a pause of this process, or has been acted on.
+    /// Silence before this time is ignored, because it may be due to a pause of this process or has already
+    /// been handled.
     pub(super) listening_since: Time,
 }
 
@@ -81,13 +82,13 @@ impl Peers {
         self.entry(member).heard_at = Some(now);
     }
 
-    /// Whether it is this member, or was heard within an election timeout.
+    /// Whether `member` is this member, or a message from it arrived within the last election timeout.
     pub(crate) fn is_alive(&self, now: Time, member: MemberId) -> bool {
         let heard_at = self.get(member).and_then(|peer| peer.heard_at);
         member == self.me || heard_at.is_some_and(|at| now.ms_since(at) < self.timing.election_ms)
     }
 
-    /// Whether it is alive, and has not reported a WAL so slow that it is of no use to a quorum.
+    /// Whether the member is alive, and has not reported a WAL so slow that it cannot contribute to a quorum.
     pub(crate) fn is_working(&self, now: Time, member: MemberId) -> bool {
         let is_hung = |report: &Report| {
             report.is_stalled && report.latency_ms[DiskWork::Wal as usize] >= self.timing.election_ms
@@ -96,7 +97,8 @@ impl Peers {
             && !self.get(member).and_then(|peer| peer.report.as_ref()).is_some_and(is_hung)
     }
 
-    /// I27: whether this leader has listened for long enough, and not heard the member.
+    /// I27: whether this leader has received nothing from the member for `silence_ms`, counted from its
+    /// election at the earliest.
     pub(crate) fn is_silent(&self, now: Time, member: MemberId) -> bool {
         let heard_at = self.get(member).and_then(|peer| peer.heard_at);
         let since = heard_at.unwrap_or_default().max(self.leader_changed_at);
@@ -122,17 +124,19 @@ impl Peers {
         self.with_role(Role::votes).filter(|(_, peer)| test(peer)).count()
     }
 
-    /// For a member that votes itself.
+    /// The quorum size, assuming that this member is a voter.
     pub(super) fn quorum(&self) -> usize {
         self.count_voters(|_| true).div_ceil(2) + 1
     }
 
-    /// Whether this run of the member is known to be of release 0.1.1 or later. Its protocol could date from before a downgrade.
+    /// Whether this boot of the member is known to run release 0.1.1 or later. Its reported protocol could
+    /// predate a downgrade.
     pub(crate) fn has_reported_boot(&self, member: MemberId, boot: u32) -> bool {
         self.get(member).and_then(|peer| peer.report.as_ref()).is_some_and(|report| report.boot == Some(boot))
     }
 
-    /// A member that still responds to Raft, but no longer to probes, may have been rolled back to an earlier release.
+    /// Whether all peers support the protocol. A member that still responds to Raft, but no longer to probes,
+    /// may have been rolled back to an earlier release.
     pub(super) fn all_support(&self, protocol: Protocol) -> bool {
         self.iter().all(|(_, peer)| {
             let expires_at = peer.reported_at.plus_ms(self.timing.patience_ms);

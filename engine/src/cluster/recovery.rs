@@ -1,19 +1,19 @@
-//! I24: whose state a member with corrupt files continues from, and with which term and vote.
+//! I24: chooses the source of the state, and the term and vote, for a member with corrupt files.
 //!
-//! If the end of its log and its vote are intact, it has forgotten no promise, and any state that its log continues will do.
-//! Otherwise it may have lost acknowledged entries and a vote:
+//! If the end of its log and its vote are intact, the member has lost nothing that it acknowledged, and can
+//! use any state that its log continues from. Otherwise it may have lost acknowledged entries and a vote:
 //!
-//! - The state must come from a leader that a quorum of the other members has confirmed, and include that leader's whole log. Any
-//!   entry that this member acknowledged is then in it, or can never be committed.
-//! - A candidate persists its term before it asks for votes. A lost vote is therefore in a term that some other voter has reached,
-//!   and the member spends its vote in the highest on itself. A voter that is in repair too counts no votes, and a majority knows
-//!   of any term that it has won.
+//! - The state must come from a leader that a quorum of the other members has confirmed, and include that
+//!   leader's whole log. Any entry that this member acknowledged is then in it, or can never be committed.
+//! - A candidate persists its term before it requests votes. A lost vote is therefore in a term that some
+//!   other voter has reached, so the member votes for itself in the highest such term. A voter that is also
+//!   being repaired counts no votes, and a majority has seen any term that it won.
 
 use crate::ids::MemberId;
 use crate::membership::Member;
 use crate::raft::HardState;
 
-/// What a running peer reports of itself.
+/// The status that a running peer reports.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "as in its status")]
 pub struct Report {
@@ -24,10 +24,10 @@ pub struct Report {
     pub members: Vec<Member>,
 }
 
-/// What is left of the member's WAL.
+/// The intact parts of the member's WAL.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Remains {
-    /// `None` if a later one may be lost.
+    /// The stored hard state, or `None` if a later one may have been lost.
     pub hard_state: Option<HardState>,
     /// The index after which the log is intact up to its end.
     pub base_index: Option<u64>,
@@ -38,12 +38,13 @@ pub struct Remains {
 pub struct Plan<'a> {
     /// The member to fetch it from.
     pub source: &'a Member,
-    /// The least index of a state that the log continues. With `None`, the state must include a confirmed leader's whole log.
+    /// The lowest index of a state that the log continues from. With `None`, the state must include a
+    /// confirmed leader's whole log.
     pub index_min: Option<u64>,
     hard_state: HardState,
 }
 
-/// What the repair waits for.
+/// Why a repair cannot proceed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "each has its message")]
 pub enum Obstacle {
@@ -57,12 +58,12 @@ pub enum Obstacle {
     RemovedSource,
 }
 
-/// The report of the data member that has applied the most.
+/// The report of the data member with the highest applied index.
 pub fn newest(reports: &[Report]) -> Option<&Report> {
     reports.iter().filter(|report| !report.member.is_witness()).max_by_key(|report| report.applied_index)
 }
 
-/// `repairing` are the peers that respond, but cannot start either.
+/// Plans a repair. `repairing` lists the peers that respond, but cannot start either.
 ///
 /// # Errors
 /// The reports do not suffice yet.
@@ -106,7 +107,7 @@ impl Plan<'_> {
     }
 }
 
-/// A later term frees the vote.
+/// Raises the term, which clears the vote.
 fn raised_to(hard_state: HardState, term: u64) -> HardState {
     if term > hard_state.term { HardState { term, vote: MemberId(0), ..hard_state } } else { hard_state }
 }
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_vote_needs_the_term_of_every_voter() {
+    fn lost_vote_needs_term_of_every_voter() {
         for (hard_state, terms, expected) in [
             (None, &[(2, 5), (4, 5)][..], Err(Obstacle::SilentVoter)),
             (None, &[(2, 5), (3, 7)], Ok(state(7, 1, 8))),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_continues_no_state_needs_a_leader() {
+    fn log_without_base_state_needs_leader() {
         for (base_index, terms, expected) in [
             (Some(9), &[(2, 5), (3, 5)][..], Ok((3, Some(9)))),
             (Some(10), &[(2, 5), (3, 5)], Ok((2, None))),

@@ -1,4 +1,5 @@
-//! Why a membership change fails with `etcdserver: unhealthy cluster`. That text is API, so the member that decides logs the cause.
+//! Why a membership change fails with `etcdserver: unhealthy cluster`. That text is part of the API, so the
+//! member that rejects the change logs the cause.
 
 use crate::ids::MemberId;
 

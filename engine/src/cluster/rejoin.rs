@@ -1,37 +1,40 @@
-//! I27: which ID a running member gives to an applicant, which has no data and is known only by its peer URLs.
+//! I27: decides which ID a running member assigns to an *applicant*: a member that has no data and is
+//! identified only by its peer URLs.
 
 use crate::ids::MemberId;
 use crate::membership::Member;
 use crate::replacement::Replacements;
 
-/// The response to an applicant, about the member that is registered at its URLs.
+/// The response to an applicant, which depends on the member that is registered at its URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement<'a> {
-    /// No member is, so one that was removed stays out.
+    /// No member is registered at these URLs, so a removed member cannot rejoin.
     Unregistered,
     /// That member's predecessor has yet to be removed.
     Premature,
     /// The applicant takes that member's ID.
     Grant(&'a Member),
-    /// The response names the member to replace, and the applicant asks again.
+    /// The response identifies the member to replace, and the applicant retries.
     Name(&'a Member),
     /// The replacement of that member begins, if the applicant responds at its URLs.
     Replace(&'a Member),
 }
 
-/// The member that has one of these URLs. Unlike a reserved URL, it can be called.
+/// The member that has one of these URLs. Reserved URLs do not match, because they cannot be dialed.
 pub fn registered_at<'a>(cluster: Replacements<'a>, peer_urls: &[String]) -> Option<&'a Member> {
     cluster.members.values().find(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
 }
 
-/// `cluster` must be current. `named` is the member that this process of the applicant was last told of.
+/// Decides the response. `cluster` must be current. `named` is the member in the last response to this
+/// process of the applicant.
 pub fn decide<'a>(cluster: Replacements<'a>, peer_urls: &[String], named: MemberId) -> Placement<'a> {
     let Some(found) = registered_at(cluster, peer_urls) else { return Placement::Unregistered };
     let predecessor = cluster.of_new(found.id).map(|replacement| replacement.old);
     if predecessor.is_some_and(|old| cluster.members.contains_key(&old)) {
         return Placement::Premature;
     }
-    // An earlier process may have used the new ID, unless this one saw the old member: that is removed before any start.
+    // An earlier process may have used the new ID, unless this process saw the old member, which is removed
+    // before the new one can start.
     let is_unused = predecessor.is_none_or(|old| old == named);
     if found.incarnation.is_none() && is_unused {
         Placement::Grant(found)
@@ -49,7 +52,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     #[test]
-    fn an_id_is_granted_only_to_the_process_that_saw_its_predecessor() {
+    fn id_is_granted_only_to_process_that_saw_predecessor() {
         let (urls, nobody) = (vec!["own".to_owned()], MemberId(0));
         let old =
             Member { incarnation: Some(Incarnation(1)), ..Member::new(MemberId(1), urls.clone(), false) };

@@ -1,4 +1,4 @@
-//! What a member may do, by its place in the membership.
+//! A member's role, which determines whether it holds data, votes and may lead.
 
 use crate::membership::Member;
 
@@ -6,7 +6,7 @@ use crate::membership::Member;
 pub(crate) enum Role {
     Voter,
     Learner,
-    /// It is added as a learner too.
+    /// A witness is also added as a learner first.
     Witness {
         is_promoted: bool,
     },

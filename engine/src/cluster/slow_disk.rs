@@ -1,25 +1,27 @@
 //! Whether a data member's disk is so slow that the leader should commit with the witness instead.
 //!
-//! That costs a copy of each write until the member has synced it, so the evidence must last, and the alternative be much faster.
+//! Doing so costs a copy of each write until the member has synced it, so the slowness must persist, and the
+//! alternative must be much faster.
 
 use super::timing::{ADVANTAGE, Timing, UNBEARABLE_WAL_MS};
 use crate::time::Time;
 
-/// A single slow sync stays in a member's reports until its next one.
+/// Several samples are needed, because a single slow sync stays in a member's reports until its next sync.
 const SAMPLES_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
     /// Consecutive slow reports, with writes between them.
     samples: u32,
-    /// The time and the commit index of the last one.
+    /// The time and the commit index of the last sample.
     last: (Time, u64),
 }
 
 impl SlowDisk {
     /// `others_ms` is the higher WAL latency of the leader and the witness.
     pub(super) fn note(&mut self, now: Time, timing: &Timing, committed: u64, wal_ms: u64, others_ms: u64) {
-        // On a busy host, the others' latency varies so much that one threshold would end degraded mode again and again.
+        // Use hysteresis: on a busy host, the others' latency varies so much that a single threshold would
+        // make degraded mode flap.
         let limit_ms = match self.is_slow(now, timing) {
             true => others_ms.saturating_add(others_ms / 4),
             false => others_ms.saturating_mul(ADVANTAGE),
@@ -31,7 +33,7 @@ impl SlowDisk {
         }
     }
 
-    /// It lapses in an idle cluster, where nothing measures the disk.
+    /// Whether the disk is slow. The result expires in an idle cluster, where no writes measure the disk.
     pub(super) fn is_slow(&self, now: Time, timing: &Timing) -> bool {
         self.samples >= SAMPLES_MIN && now.ms_since(self.last.0) < timing.stable_ms
     }
@@ -43,7 +45,7 @@ mod tests {
     use crate::memory_member::config;
 
     #[test]
-    fn a_disk_stays_slow_until_it_is_fast_or_the_others_are_as_slow() {
+    fn disk_stays_slow_until_fast_or_others_slow_down() {
         let timing = Timing::of(&config(1));
         for (last_ms, expected) in [((130, 100), true), ((130, 110), false), ((99, 1), false)] {
             let mut disk = SlowDisk::default();
@@ -55,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_and_unshared_delay_counts() {
+    fn only_sustained_local_delay_counts_as_slow() {
         let timing = Timing::of(&config(1));
         for (reports_ms, others_ms, writes, expected) in [
             (&[100, 100, 100][..], 25, 1, true),

@@ -1,13 +1,14 @@
-//! How a member starts, from its flags, its data directory and what its peers say.
+//! Decides how a member starts, based on its flags, its data directory and its peers' responses.
 //!
 //! | The directory | Decision |
 //! | --- | --- |
-//! | is empty | found the cluster, join it, apply for a new ID, wait or refuse |
+//! | is empty | bootstrap the cluster, join it, apply for a new ID, wait or refuse |
 //! | belongs to a removed member | set it aside and apply for a new ID, wait or refuse |
 //! | has a member's files | resume, repair, or keep them and serve nothing |
 //! | belongs to another machine's member | refuse |
 //!
-//! IDs are derived from the flags, so equal IDs show neither that a cluster is new nor that two members share a history.
+//! IDs are derived from the flags, so equal IDs prove neither that a cluster is new nor that two members
+//! share a history.
 
 use crate::ids::{ClusterId, MemberId};
 use crate::membership::{InitialCluster, Member, cluster_id};
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 pub struct Flags {
     /// `--name`.
     pub name: String,
-    /// This member's own.
+    /// This member's peer URLs.
     pub peer_urls: Vec<String>,
     /// With `--initial-cluster-state=new`: the cluster that the flags describe, and this member's ID in it.
     pub founds: Option<(InitialCluster, MemberId)>,
@@ -31,54 +32,54 @@ pub struct Flags {
     pub is_survivor: bool,
 }
 
-/// What is known of the data directory.
+/// The state of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directory<'a> {
     /// No member has started in it.
     Empty,
     /// This member has recorded its removal from the cluster.
     Removed(MemberId),
-    /// A member's files, as they were read.
+    /// The directory has a member's files, and they have been read.
     Read {
-        /// Whether a checksum or an end marker shows that something is missing.
+        /// Whether a checksum or an end marker shows that data is missing.
         is_corrupt: bool,
-        /// The most serious one that an earlier run has recorded.
+        /// The most serious defect that an earlier run has recorded.
         defect: Option<Defect>,
     },
-    /// This member's state after the replay of its WAL, with these members.
+    /// The WAL has been replayed, yielding this member ID and membership.
     Replayed(MemberId, &'a BTreeMap<MemberId, Member>),
 }
 
-/// What can be wrong with a directory whose files are readable.
+/// A problem with a directory whose files are readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// The peers have compacted a value that is corrupt here, or their snapshot does not fit in memory beside this member's
-    /// index. A start that ignores this finds the cause again.
+    /// The peers have compacted a value that is corrupt here, or their snapshot does not fit in memory
+    /// alongside this member's index. A start that ignores this defect detects it again.
     NeedsState,
-    /// I28: the WAL lacks entries that this member acknowledged. The proof may never come again.
+    /// I28: the WAL lacks entries that this member acknowledged. The loss may not be detectable again.
     LostEntries,
     /// I29: the cluster has a second history, which must not replace this one.
     Conflict,
-    /// I36: it is a copy, and the original has run at the same time.
+    /// I36: the directory is a copy, and the original has run at the same time.
     Duplicate,
 }
 
-/// What is known of another configured member.
+/// The status of another configured member.
 #[derive(Clone, Debug)]
 pub enum Peer {
-    /// It is still being asked.
+    /// The peer has not responded yet.
     Pending,
-    /// It is down, or gave no member list.
+    /// The peer is down, or returned no member list.
     Unreachable,
-    /// It has no data directory either.
+    /// The peer has no data directory either.
     Empty,
-    /// It is a member of a cluster.
+    /// The peer is a member of a cluster.
     Runs {
-        /// As that member knows it.
+        /// The cluster as the peer reports it.
         cluster: InitialCluster,
-        /// Its state has more than a new cluster's. Releases before 0.1.1 do not report this.
+        /// Whether the peer's state differs from a new cluster's. Releases before 0.1.1 do not report this.
         has_data: bool,
-        /// The member that this one's flags describe, if `--initial-cluster` lists exactly those members.
+        /// The member that the local flags describe, if `--initial-cluster` lists exactly the peer's members.
         listed_as: Option<MemberId>,
     },
 }
@@ -86,19 +87,19 @@ pub enum Peer {
 /// How a member starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With the first state of a new cluster.
+    /// Bootstrap a new cluster from its initial state.
     Found(InitialCluster, MemberId),
-    /// Under an ID that the cluster has never seen in use, with the leader's state.
+    /// Join with an ID that has never been used, and receive the leader's state.
     Join(InitialCluster, MemberId),
-    /// Under a new ID, which it must ask the cluster for. Any directory is set aside once it has one.
+    /// Request a new ID from the cluster. Any existing directory is set aside once the ID is granted.
     Apply,
-    /// From its files.
+    /// Resume from the local files.
     Resume,
-    /// From its files, but it serves nothing and stays out of Raft.
+    /// Load the local files, but serve no requests and do not participate in Raft.
     Isolate,
-    /// After a repair. It does not vote until then.
+    /// Repair first. The member does not vote until the repair is complete.
     Repair(Repair),
-    /// Not at all.
+    /// Do not start.
     Refuse(Refusal),
 }
 
@@ -107,18 +108,18 @@ pub enum Start {
 pub enum Repair {
     /// Replacements for its corrupt files.
     Files,
-    /// A newer state. It resumes without one if there is none.
+    /// A newer state. If there is none, the member resumes without it.
     State,
-    /// A leader's whole log, because neither its own last entry nor its vote can be trusted.
+    /// A leader's whole log, because neither the member's last entry nor its vote can be trusted.
     Log,
 }
 
 /// Why a member does not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The directory is empty, but this member has started in another, and may have voted.
+    /// The directory is empty, but this member has started before with another directory, and may have voted.
     HasStarted(MemberId),
-    /// The directory is empty, and no peer that responds has a place for this member.
+    /// The directory is empty, and no responding peer lists this member.
     Unlisted,
     /// The cluster has removed this member, and has no successor at its peer URLs.
     Removed(MemberId),
@@ -126,14 +127,15 @@ pub enum Refusal {
     Duplicate,
     /// The directory belongs to `owner`, but the flags have the name and the peer URLs of `configured`.
     OtherMember {
-        /// By the directory.
+        /// The member that the directory belongs to.
         owner: MemberId,
-        /// By the flags.
+        /// The member that the flags describe.
         configured: MemberId,
     },
 }
 
-/// `None` until more `peers` have responded. They matter only for a directory that is empty or was removed.
+/// Decides how to start, or returns `None` until more `peers` have responded. Peers matter only for a
+/// directory that is empty or belongs to a removed member.
 pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option<Start> {
     match directory {
         Directory::Empty => match &flags.founds {
@@ -147,7 +149,7 @@ pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option
 }
 
 fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
-    // An operator who chooses this member as the survivor accepts what it lacks.
+    // An operator who chooses this member as the survivor accepts its data loss.
     match (defect.filter(|_| !flags.is_survivor), is_corrupt) {
         (Some(Defect::Duplicate), _) => Start::Refuse(Refusal::Duplicate),
         (Some(Defect::Conflict), _) => Start::Isolate,
@@ -158,7 +160,8 @@ fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
     }
 }
 
-/// A copy of a directory would ask for votes that its owner then counts. A stale name or a stale URL alone is ordinary.
+/// Refuses to start from another member's directory, because the copy would request votes that the owner then
+/// counts. A stale name or a stale URL alone is normal.
 fn check_owner(flags: &Flags, me: MemberId, members: &BTreeMap<MemberId, Member>) -> Start {
     let is_here = |member: &Member| member.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
     let is_elsewhere = members.get(&me).is_some_and(|own| !is_here(own) && own.name != flags.name);
@@ -175,7 +178,7 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
     if clusters(peers).any(|cluster| must_join(flags, (first.id, me), cluster)) {
         return join(flags, peers);
     }
-    // A founder that the cluster has removed never responds.
+    // An initial member that the cluster has removed never responds.
     let removed = |cluster: &InitialCluster| {
         first.members.keys().filter(|id| !cluster.members.contains_key(id)).count()
     };
@@ -186,7 +189,8 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
         Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id => Some(cluster),
         _ => None,
     });
-    // A quorum knows whether this member has started, so an applicant need not wait for a peer that may never return.
+    // A quorum has recorded whether this member has started, so an applicant need not wait for a peer that
+    // may never return.
     let has_quorum = clusters(peers).any(|cluster| 2 * clusters(peers).count() > cluster.members.len());
     if flags.rejoins && has_quorum && !is_complete && !is_pending(peers) {
         return Some(Start::Apply);
@@ -203,13 +207,14 @@ fn must_join(flags: &Flags, (derived, me): (ClusterId, MemberId), cluster: &Init
         // The old flags are being used for a replacement.
         return !cluster.members.contains_key(&me);
     }
-    // A restored cluster has another ID than the flags, and may have added or replaced this member since.
+    // A restored cluster's ID differs from the one derived from the flags, and it may have added or replaced
+    // this member since.
     let has_changed = cluster_id(cluster.members.keys().copied()) != cluster.id;
     flags.is_strict
         || has_changed && member_at(cluster, &flags.peer_urls).is_some_and(|place| !place.has_started())
 }
 
-/// A lagging peer may not know that this member was added, so one that does is enough.
+/// Joins if any peer lists this member, because a lagging peer may not have applied its addition.
 fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     if flags.rejoins {
         return rejoin(flags, peers);
@@ -227,7 +232,8 @@ fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     }
 }
 
-/// Only a quorum can grant a place, and a restored cluster has none until this member takes the place that it reserves.
+/// Only a quorum can grant a slot, but a restored cluster has no quorum until this member takes its reserved
+/// slot.
 fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     let reserved = peers.iter().find_map(|peer| match peer {
         Peer::Runs { cluster, has_data: true, .. } => Some((cluster, member_at(cluster, &flags.peer_urls)?)),
@@ -235,13 +241,14 @@ fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     });
     let is_new = !clusters(peers).any(|cluster| cluster.members.values().any(Member::has_started));
     match reserved.filter(|_| is_new) {
-        // A peer that has yet to respond may know that the cluster has served.
+        // A peer that has not responded yet may report that the cluster has already served clients.
         Some((cluster, place)) => (!is_pending(peers)).then(|| Start::Join(cluster.clone(), place.id)),
         None => (peers.is_empty() || clusters(peers).next().is_some()).then_some(Start::Apply),
     }
 }
 
-/// A lagging peer may list a predecessor as the successor. That is harmless, because only a quorum grants a place.
+/// A lagging peer may list a predecessor as the successor. This is harmless, because only a quorum grants a
+/// slot.
 fn return_after_removal(flags: &Flags, me: MemberId, peers: &[Peer]) -> Option<Start> {
     let refusal = Start::Refuse(Refusal::Removed(me));
     if !flags.rejoins || flags.is_survivor || peers.is_empty() {
@@ -251,7 +258,7 @@ fn return_after_removal(flags: &Flags, me: MemberId, peers: &[Peer]) -> Option<S
     if places().flatten().any(|place| place.id != me) {
         return Some(Start::Apply);
     }
-    // Silence proves nothing, and neither does a peer that still lists this member.
+    // Neither an unreachable peer nor one that still lists this member proves that there is no successor.
     (places().any(|place| place.is_none()) && !is_pending(peers)).then_some(refusal)
 }
 

@@ -1,20 +1,21 @@
-//! When a leader hands over, and to whom.
+//! Decides when a leader hands over leadership, and to which member.
 //!
-//! | Cause | The successor | Urgent | Then the leader |
+//! | Cause | The successor | Urgent | Afterwards |
 //! | --- | --- | --- | --- |
-//! | the leader hears nobody | is in a quorum without the leader that was alive until then | yes | is deposed by Raft |
-//! | a stalled WAL | is in a quorum without the leader that has the write, and is much faster | if it lasts | rests |
-//! | other stalled work | is much faster | if it lasts and blocks something | rests |
-//! | damage, a full disk | has neither that fault nor a worse one | yes | rests |
-//! | a slow WAL | is in a quorum without the leader that is much faster | no | rests |
-//! | bad links | has good links to a quorum | no | rests |
-//! | priority | has a higher one, and has been as healthy for a while | no | doubles that while |
-//! | the leader stops or is removed | is any voter with data | yes | leaves |
+//! | no incoming messages | is in a quorum of others that was alive until then | yes | Raft deposes the leader |
+//! | a stalled WAL | is in a quorum of others that has the write, and is much faster | if it persists | rest |
+//! | other stalled work | is much faster | if it persists and blocks other work | rest |
+//! | damage, a full disk | has neither that fault nor a worse one | yes | rest |
+//! | a slow WAL | is in a quorum of others that is much faster | no | rest |
+//! | bad links | has good links to a quorum | no | rest |
+//! | priority | has a higher one, and was equally healthy for a waiting period | no | the period doubles |
+//! | the leader stops or is removed | is any voter with data | yes | the leader exits |
 //!
-//! A fault is always compared, so one that all members share causes no election. Unless the cause is urgent, the successor must
-//! have no fault at all, and reach every member that the leader reaches. Resting counts as a fault, and also delays a member's
-//! campaigns. The rest doubles when the member has to hand over again, which bounds the elections if the cause is load that follows
-//! the leader.
+//! Faults are always judged relative to other members, so a fault that all of them share causes no election.
+//! Unless the cause is urgent, the successor must have no fault at all, and reach every member that the
+//! leader reaches. The *rest* is a cooldown after a handover: it counts as a fault, and also delays the
+//! member's campaigns. The rest doubles when the member has to hand over again, which bounds the number of
+//! elections if the cause is load that follows the leader.
 
 use super::condition::{Condition, DiskWork};
 use super::peers::{Peer, Peers};
@@ -25,19 +26,21 @@ use crate::peer_message::Report;
 use crate::raft::Follower;
 use crate::time::Time;
 
-/// A value file, an index run, its parity, a manifest and their two directories.
+/// The fsyncs in a checkpoint: a value file, an index run, its parity, a manifest and their two directories.
 const CHECKPOINT_SYNCS: u64 = 6;
-/// A handover within this many rests after the last one doubles the rest.
+/// A handover within this many rest periods after the last one doubles the rest period.
 const RELAPSE_RESTS: u64 = 4;
-/// How often the wait for a preferred member doubles. That bounds the elections that a crashing one causes.
+/// How many times the waiting period for a preferred member can double. The backoff bounds the elections that
+/// a crash-looping member causes.
 const DOUBLINGS_MAX: u32 = 8;
-/// After this many waits without a move, the wait is the shortest again.
+/// After this many waiting periods without a handover, the period resets to its minimum.
 const CALM_WAITS: u64 = 8;
 
 /// Why a leader hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandoverCause {
-    /// No message has arrived for an election timeout. If the leader can still send, its heartbeats prevent an election.
+    /// No message has arrived for an election timeout. If the leader can still send, its heartbeats prevent
+    /// an election.
     HearsNobody,
     /// An operation is overdue.
     Stalled(DiskWork),
@@ -54,7 +57,7 @@ pub enum HandoverCause {
 }
 
 impl HandoverCause {
-    /// In order of urgency.
+    /// All causes, in order of urgency.
     pub const ALL: [HandoverCause; 10] = [
         HandoverCause::HearsNobody,
         HandoverCause::Stalled(DiskWork::Wal),
@@ -68,7 +71,7 @@ impl HandoverCause {
         HandoverCause::Priority,
     ];
 
-    /// For logs and metrics.
+    /// The name used in logs and metrics.
     pub fn name(self) -> &'static str {
         match self {
             HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
@@ -85,7 +88,7 @@ impl HandoverCause {
     }
 }
 
-/// A handover that has begun, for the log.
+/// A handover that has begun, reported for logging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handover {
     /// The successor.
@@ -94,7 +97,7 @@ pub struct Handover {
     pub cause: HandoverCause,
 }
 
-/// What a leader decides from.
+/// The inputs of a leader's handover decision.
 pub(super) struct Evidence<'a> {
     pub(super) now: Time,
     pub(super) timing: &'a Timing,
@@ -104,7 +107,7 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// The successor of a leader that has to go in any case.
+    /// The successor of a leader that must step down regardless.
     pub(super) fn best_successor(&self) -> Option<MemberId> {
         self.best_of(self.voters())
     }
@@ -117,7 +120,7 @@ impl Evidence<'_> {
         self.followers.iter().filter_map(|follower| Some((follower, self.peers.get(follower.id)?)))
     }
 
-    /// The absence of each fault, the worst first.
+    /// One flag per fault, worst first, which is true if the peer does not have that fault.
     fn fitness(&self, peer: &Peer) -> [bool; 5] {
         peer.report.as_ref().map_or([true; 5], |report| {
             let cuts_off = report.unreachable.iter().any(|member| self.peers.is_reachable(self.now, *member));
@@ -154,7 +157,8 @@ impl Evidence<'_> {
     }
 }
 
-/// How long the work would take on a member. Its last checkpoint or read may predate a slowdown that its WAL already shows.
+/// Estimates how long the work would take on a member. Its last checkpoint or read may predate a slowdown
+/// that its WAL latency already shows.
 fn expected_ms(report: &Report, work: DiskWork) -> u64 {
     let syncs = if work == DiskWork::Checkpoint { CHECKPOINT_SYNCS } else { 1 };
     report.latency_ms[work as usize].max(report.latency_ms[DiskWork::Wal as usize].saturating_mul(syncs))
@@ -193,7 +197,7 @@ impl Succession {
         higher.map(|(id, _)| id).filter(|id| peers.is_alive(now, *id)).collect()
     }
 
-    /// Times the causes that must last. A leader calls it at each check.
+    /// Tracks the duration of the causes that must persist. The leader calls this at each check.
     pub(super) fn observe(&mut self, now: Time, timing: &Timing, condition: &Condition, peers: &Peers) {
         let since = |since: Option<Time>, holds: bool| holds.then(|| since.unwrap_or(now));
         let has_bad_links = !peers.has_quorum(|peer| !peer.link.is_bad());
@@ -245,7 +249,7 @@ impl Succession {
         let ((follower, peer), &Evidence { now, timing, condition, peers, .. }) = (voter, evidence);
         let was_cut_off = || peers.hears_nobody(now) && !peers.is_silent(now, follower.id);
         let Some(report) = &peer.report else {
-            // Earlier releases send no reports. Later ones report a full disk unasked.
+            // Earlier releases send no reports. Later ones report a full disk without being probed.
             return match cause {
                 HandoverCause::HearsNobody => was_cut_off(),
                 HandoverCause::Stalled(work @ DiskWork::Wal) => {
@@ -260,7 +264,7 @@ impl Succession {
         match cause {
             HandoverCause::HearsNobody => was_cut_off(),
             _ if now.ms_since(report.probed_at) >= timing.patience_ms => false,
-            // As of the probe, because the report may predate a stall that all members share.
+            // Compare as of the probe's time, because the report may predate a stall that all members share.
             HandoverCause::Stalled(work) if condition.is_stalled(report.probed_at, work) => {
                 let own_ms = condition.latency(work).pending_ms(report.probed_at);
                 probe!(
@@ -302,7 +306,7 @@ impl Succession {
         probe!("handover_for_slow_wal", cause == HandoverCause::SlowWal);
         probe!("handover_for_bad_links", cause == HandoverCause::BadLinks);
         match cause {
-            // The others may be at fault, and then this member has the newest log.
+            // Do not rest: the others may be at fault, in which case this member has the newest log.
             HandoverCause::HearsNobody => probe!("handover_for_silence"),
             HandoverCause::Priority => {
                 probe!("handover_for_priority");

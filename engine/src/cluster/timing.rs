@@ -1,12 +1,15 @@
-//! The thresholds by which members judge themselves and each other. They only choose who leads, so a wrong clock cannot affect safety.
+//! The thresholds for judging the health of this member and its peers. They only affect the choice of leader,
+//! so a wrong clock cannot affect safety.
 
 use crate::config::Config;
 
-/// The least time between checks, and so the least round trip that counts as late. Scheduling alone causes shorter delays.
+/// The minimum interval between checks, and thus the shortest round trip that counts as late. Scheduling
+/// alone causes shorter delays.
 const CHECK_MS_MIN: u64 = 100;
 /// A WAL whose writes take this long is compared with the others.
 pub(super) const SLOW_WAL_MS: u64 = 50;
-/// Another disk must be this many times as fast to be preferred. Group commit alone can double a write's latency.
+/// Another disk must be this many times as fast to be preferred. Group commit alone can double a write's
+/// latency.
 pub(super) const ADVANTAGE: u64 = 4;
 /// A cluster with a witness does not keep waiting for a data member whose WAL writes take this long.
 pub(super) const UNBEARABLE_WAL_MS: u64 = 100;
@@ -14,19 +17,23 @@ pub(super) const UNBEARABLE_WAL_MS: u64 = 100;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
     pub(super) tick_ms: u64,
-    /// As configured. A peer that was heard within it is alive, and a healthy leader probes this often.
+    /// The configured election timeout. A peer is alive if it sent a message within this time, and a healthy
+    /// leader probes this often.
     pub(super) election_ms: u64,
-    /// I27: how long a leader must not have heard a member before it is replaced. A live one would have campaigned.
+    /// I27: how long a leader must have received nothing from a member before replacing it. A live member
+    /// would have campaigned by then.
     pub(super) silence_ms: u64,
-    /// The shortest silence after which Raft deposes a leader. The followers would then wait for their own timeouts.
+    /// The shortest silence after which Raft deposes a leader. The followers would then wait for their own
+    /// timeouts.
     pub(super) quorum_check_ms: u64,
     /// Raft ticks between two checks.
     pub(super) check_ticks: u64,
-    /// A check that is later than this says nothing about the links.
+    /// A check that is delayed by more than this is not used to score the links.
     pub(super) punctual_ms: u64,
-    /// A disk operation that clients wait for is stalled after this, well before they would time out.
+    /// A disk operation that clients wait for counts as stalled after this time, well before they would time
+    /// out.
     pub(super) stall_ms: u64,
-    /// The election timeout, but at least five checks. The rest are multiples of it.
+    /// The election timeout, but at least five checks. The following fields are multiples of it.
     pub(super) window_ms: u64,
     /// How long a checkpoint may take while nothing waits for it.
     pub(super) checkpoint_ms: u64,
@@ -34,16 +41,17 @@ pub(super) struct Timing {
     pub(super) catch_up_ms: u64,
     /// How long a disk operation may block a member that reports itself ready.
     pub(super) hung_ms: u64,
-    /// How long a follower measures its links after the leader has asked for that.
+    /// How long a follower measures its links after the leader requests it.
     pub(super) measuring_ms: u64,
     /// How long links must be bad, so that the followers have measured theirs.
     pub(super) bad_links_ms: u64,
     /// A stall of this length is urgent, a report of this age is obsolete, and a failed handover is retried.
     pub(super) patience_ms: u64,
-    /// The first rest after a handover.
+    /// The initial cooldown after a handover.
     pub(super) rest_ms: u64,
     pub(super) rest_ms_max: u64,
-    /// How long a preferred member must be healthy before its first turn, so that it would not hand leadership back.
+    /// How long a preferred member must be healthy before it first takes over, so that it does not hand
+    /// leadership back.
     pub(super) stable_ms: u64,
 }
 
@@ -72,7 +80,8 @@ impl Timing {
         }
     }
 
-    /// The delay before the next snapshot for a member. Each attempt reads the disk, and a corrupt value fails them all.
+    /// The delay before the next snapshot for a member. Each attempt reads the disk, and a corrupt value
+    /// fails them all.
     pub(super) fn snapshot_retry_ms(&self, failures: u32) -> u64 {
         let doubled = failures.checked_sub(2).map_or(0, |doublings| CHECK_MS_MIN << doublings.min(32));
         doubled.min(self.stable_ms)

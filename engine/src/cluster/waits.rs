@@ -1,15 +1,15 @@
-//! How long a member has waited for a leader, and for its forwarded writes. Both waits survive interruptions, because a link that
-//! drops large packets works briefly after each reconnect.
+//! How long a member has waited for a leader, and for its forwarded writes. Both waits survive interruptions,
+//! because a link that drops large packets works briefly after each reconnect.
 
 use super::timing::Timing;
 use crate::time::Time;
 
-/// Ends when a leader has raised the commit index, or has lasted.
+/// The wait for a leader. It ends when a leader has advanced the commit index or has been stable for a while.
 #[derive(Debug, Default)]
 pub(super) struct LeaderWait {
     /// The first and the last tick without a leader.
     span: Option<(Time, Time)>,
-    /// At the last of them.
+    /// The commit index at the last such tick.
     committed: u64,
 }
 
@@ -32,7 +32,8 @@ impl LeaderWait {
 /// The term, and the boot and number of this member's last applied command.
 pub(crate) type ForwardProgress = (u64, (u32, u64));
 
-/// Adds up the time in which clients waited without progress, because each of them may give up early.
+/// Accumulates the time that clients waited without progress, because each individual client may time out
+/// early.
 #[derive(Debug, Default)]
 pub(super) struct ForwardWait {
     progress: ForwardProgress,
@@ -42,8 +43,8 @@ pub(super) struct ForwardWait {
 
 impl ForwardWait {
     pub(super) fn tick(&mut self, now: Time, timing: &Timing, is_waiting: bool, progress: ForwardProgress) {
-        // Clients avoid a member that is not ready, so no write may come to end the wait. By then the transport has replaced a
-        // connection that was stuck.
+        // Clients avoid a member that is not ready, so there may be no further write to end the wait. After
+        // this long, the transport has replaced any stuck connection.
         let is_obsolete = now.ms_since(self.last_waited_at) >= timing.stable_ms;
         if std::mem::replace(&mut self.progress, progress) != progress || is_obsolete {
             self.waited_ms = 0;
@@ -63,7 +64,8 @@ mod tests {
     use super::*;
     use crate::memory_member::config;
 
-    /// Each character lasts a second: `w` waits, `p` makes progress, and `.` does neither. Marks the seconds that end overdue.
+    /// Each character lasts a second: `w` waits, `p` makes progress, and `.` does neither. Marks the seconds
+    /// that end overdue.
     fn overdue(seconds: &str, mut tick: impl FnMut(Time, &Timing, bool, u64) -> bool) -> String {
         let (timing, mut now, mut progress) = (Timing::of(&config(1)), Time::ZERO, 0);
         let mark = |second| {
@@ -79,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_ends_the_wait_only_by_committing_or_lasting() {
+    fn leader_wait_ends_only_with_commit_or_stable_leader() {
         for (seconds, expected) in
             [("wwwwpw", "...!.."), ("ww..ww..w...", "....!!!!!!!."), ("www...www", ".........")]
         {
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_forwards_add_up_until_one_is_applied_or_none_is_sent() {
+    fn forward_wait_accumulates_until_progress_or_idle() {
         for (seconds, expected) in
             [("w.w.w.pww", "....!!..."), ("www..........w", "..!!!!!!!!!!.."), ("w.....w", ".......")]
         {

@@ -1,6 +1,7 @@
 //! The checks that a member makes before it proposes a client's command.
 //!
-//! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the replicated checks.
+//! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the
+//! replicated checks.
 
 use super::Engine;
 use super::quota::no_space;
@@ -10,9 +11,10 @@ use crate::state::grows;
 use crate::storage::{deletable_keys, deletion_fits};
 use bytes::Bytes;
 
-/// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than protobuf.
+/// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than
+/// protobuf.
 const LAYOUT_OVERHEAD_MAX_BYTES: usize = 2 << 20;
-/// What a put costs beyond its key and value, as etcd's quota counts.
+/// The overhead of a put beyond its key and value, as counted by etcd's quota.
 const PUT_COST_BYTES: u64 = 256;
 
 impl Engine {
@@ -21,7 +23,8 @@ impl Engine {
         if self.is_isolated() {
             return Err(RequestError::Corrupt);
         }
-        // Clients try another member after this error, and this one may be confirmed within seconds.
+        // Clients fail over to another member after this error, and this member's state may be confirmed
+        // within seconds.
         if self.integrity.evidence().has_diverged {
             return Err(RequestError::NoLeader);
         }
@@ -36,8 +39,8 @@ impl Engine {
         if is_full { Err(RequestError::TooManyRequests) } else { Ok(()) }
     }
 
-    /// Checks the disk and the quota. Above the quota, it returns an alarm to propose instead of the command, so that a client that
-    /// gets NOSPACE finds the alarm raised.
+    /// Checks the disk and the quota. Above the quota, it returns an alarm to propose instead of the command,
+    /// so that a client that gets NOSPACE finds the alarm raised.
     pub(super) fn admit_growth(&mut self, command: &Command) -> Result<Option<Alarm>, RequestError> {
         if self.state.values().is_paged() && !deletion_fits(&self.state, command, &self.limits) {
             self.deletable_keys = Some(deletable_keys(&self.state, &self.limits));
@@ -68,14 +71,16 @@ impl Engine {
             || self.cluster.is_quorum_full(&self.raft)
     }
 
-    /// Whether `admit_growth` would fail for a reason that a compaction or a disarm through another member may have just removed.
+    /// Whether `admit_growth` would fail for a reason that a compaction or a disarm through another member
+    /// may have just removed.
     pub(super) fn seems_full(&self, command: &Command) -> bool {
         grows(command)
             && !self.is_out_of_space()
             && (self.state.has_alarm(AlarmKind::NoSpace) || self.is_over_quota(cost(command)))
     }
 
-    /// Chooses the ID if the client has not, and raises the TTL to the minimum for this member's election timeout.
+    /// Chooses the lease ID if the client has not, and raises the TTL to the minimum for this member's
+    /// election timeout.
     pub(super) fn decided_grant(&mut self, grant: LeaseGrantRequest) -> Command {
         let id = if grant.id == LeaseId(0) { self.choose_lease_id() } else { grant.id };
         Command::LeaseGrant { id, ttl_secs: grant.ttl_secs.max(self.config.lease_ttl_secs_min()) }
@@ -92,8 +97,8 @@ impl Engine {
     }
 }
 
-/// `command` is encoded for the log. One that etcd would accept at the same `--max-request-bytes` is accepted, unless
-/// it could not be read back.
+/// Checks the size of an encoded command. Any command that etcd would accept with the same
+/// `--max-request-bytes` is accepted, unless it could not be read back.
 pub(super) fn admit_size(command: &Bytes, max_bytes: usize) -> Result<(), RequestError> {
     let fits_in_etcd = || {
         command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES

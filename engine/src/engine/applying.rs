@@ -1,4 +1,4 @@
-//! Committed entries to the state, and what that means for those who wait.
+//! Applies committed entries to the state, and notifies waiting clients and watchers.
 
 use super::Engine;
 use super::backlog::{Entry, Staged};
@@ -17,16 +17,17 @@ fn decode(entry: LogEntry) -> Entry {
     let LogEntry { term, index, kind, data } = entry;
     let size_bytes = data.len();
     if data.is_empty() {
-        // The first entry of a leader of an earlier release, or any entry on a witness.
+        // An empty entry is the first entry of an earlier release's leader, or any entry on a witness.
         return Entry { index, term, epoch: None, size_bytes, proposals: Vec::new() };
     }
-    // Every member has the same bytes and stops at the same entry: a log of a later release, or a disk that lied.
+    // Every member has the same bytes and panics at the same entry. The cause is a log from a later release,
+    // or disk corruption.
     let proposals = decode_entry(data)
         .unwrap_or_else(|error| panic!("committed entry {index} of term {term} cannot be read: {error}"));
     if let epoch @ Some(_) = EpochId::in_proposals(&proposals).filter(|_| kind == EntryKind::Commands) {
         return Entry { index, term, epoch, size_bytes: 0, proposals: Vec::new() };
     }
-    // Raft must know of a change before the next one: I21.
+    // I21: Raft must recognize each membership change before the next one is proposed.
     let is_change = |proposal: &Proposal| matches!(proposal.command, Command::Membership(..));
     let is_well_formed = match kind {
         EntryKind::Commands => !proposals.iter().any(is_change),
@@ -38,8 +39,8 @@ fn decode(entry: LogEntry) -> Entry {
 }
 
 impl Engine {
-    /// Queues what raft has delivered and applies one slice of the backlog. The state after each entry is a function of
-    /// the log alone.
+    /// Queues the entries that Raft has committed, and applies one slice of the backlog. The state after each
+    /// entry depends only on the log.
     pub(super) fn apply_committed(&mut self, entries: Vec<LogEntry>) {
         entries.into_iter().for_each(|entry| self.backlog.push(decode(entry)));
         let (before, _) = self.state.applied();
@@ -61,7 +62,7 @@ impl Engine {
             self.verify(Integrity::on_applied);
             self.report_hash();
             if was_staged {
-                // Both pause during staging, and the next entry may be staged as well.
+                // Compaction and checkpoints pause during staging, and the next entry may be staged as well.
                 self.compact_a_slice();
                 self.ask_for_checkpoint();
             }
@@ -86,7 +87,8 @@ impl Engine {
     }
 
     fn publish_staged(&mut self, entry: &Entry, mut staged: Staged) {
-        // Flushes and rewrites have continued. No buffer was sealed, because no checkpoint starts during staging.
+        // Flushes and rewrites have continued. No buffer was sealed, because no checkpoint starts during
+        // staging.
         staged.state.copy_files_from(&self.state);
         self.replace_state(staged.state);
         for (proposal, applied) in entry.proposals.iter().zip(staged.applied) {
@@ -94,15 +96,16 @@ impl Engine {
         }
     }
 
-    /// Tells clients, watchers and timers about a command. The state may already include the rest of its entry.
+    /// Notifies clients, watchers and timers of an applied command. The state may already include the rest of
+    /// its entry.
     fn publish(&mut self, proposal: &Proposal, applied: Option<Applied>) {
         self.proposals.forget(proposal.id);
         let waiting =
             if self.is_own(proposal) { self.pending.take_command(proposal.id.number) } else { None };
         let Some(applied) = applied else {
             probe!("command_dropped_as_repeat");
-            // It was applied before and its client, if any, was answered then; or it comes so late that nobody can
-            // tell any more.
+            // Either the command was applied before and its client, if any, got a response then, or it is too
+            // old for its outcome to be known.
             if let Some(id) = waiting {
                 self.reply(id, Err(RequestError::Timeout));
             }
@@ -149,8 +152,8 @@ impl Engine {
         }
     }
 
-    /// Entries that this member skipped over by a snapshot may hold commands that its clients wait for: they were
-    /// applied, and nobody here knows with what outcome.
+    /// Fails the pending requests whose commands were in the entries that a snapshot skipped. They were
+    /// applied, but their outcomes are unknown on this member.
     pub(super) fn answer_skipped(&mut self) {
         let waiting = self.pending.commands();
         let skipped = waiting.filter(|(number, _)| self.state.was_applied(self.own_id(*number)));
@@ -207,9 +210,9 @@ impl Engine {
         }
     }
 
-    /// A slice of a compaction's physical work; true where more is left.
+    /// Runs one slice of physical compaction. Returns true if work remains.
     pub(super) fn compact_a_slice(&mut self) -> bool {
-        // The staged copy is about to replace this state, and any work on it.
+        // The staged copy is about to replace this state, which would discard the work.
         if self.backlog.is_staging() {
             return false;
         }
@@ -219,10 +222,11 @@ impl Engine {
         if has_more {
             return true;
         }
-        // The work of several is one: the later forgets what the earlier did not come to.
+        // Overlapping compactions finish together, because a later one removes whatever an earlier one had
+        // not reached.
         let finished = self.compactions_in_flight.drain(..).map(CompactionStep::Finished);
         self.effects.compactions.extend(finished);
-        // A compaction that is still on its way through the log is not done by this.
+        // Requests whose compaction has not been applied yet keep waiting.
         let waiting = std::mem::take(&mut self.physical_compactions);
         for id in waiting {
             if self.pending.waits_for_compaction(id) {

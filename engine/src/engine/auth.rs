@@ -1,4 +1,4 @@
-//! Users, roles and decisions, where requests come in and answers go out. `crate::auth` decides.
+//! Handles auth requests, watch authorization and token changes. The decisions are made in `crate::auth`.
 
 use super::Engine;
 use super::reads::WaitingRead;
@@ -8,7 +8,7 @@ use crate::request::{AuthRequest, Caller, RequestError};
 use crate::state::TokenChange;
 use crate::watch::{WatchCreate, WatchInput, WatchRefusal};
 
-/// Whether it is answered from this member's state as it is.
+/// Whether the request is served immediately from the local state.
 pub(super) fn is_answered_here(request: &AuthRequest) -> bool {
     match request {
         AuthRequest::PasswordOf(_) | AuthRequest::MayAdminister | AuthRequest::IsSomebody => true,
@@ -30,7 +30,7 @@ impl Engine {
         }
     }
 
-    /// A watcher is decided on in the state that it begins in.
+    /// Authorizes a new watcher against the state at its creation.
     pub(super) fn on_watch_create(
         &mut self,
         stream: StreamId,
@@ -55,8 +55,9 @@ impl Engine {
         }
     }
 
-    /// Tells whoever keeps simple tokens. What this member had in its log when it started is no news: its tokens went
-    /// with the start, or their time would begin anew.
+    /// Passes token changes to the server's simple token store. Entries that were already in the log at
+    /// startup are skipped: their tokens did not survive the restart, and replaying them would reset their
+    /// TTLs.
     pub(super) fn on_token_changes(&mut self, changes: Vec<TokenChange>) {
         if self.state.applied().0 > self.log_at_start {
             self.effects.tokens.extend(changes);

@@ -1,22 +1,23 @@
 //! `--auto-compaction-mode`: which revision to compact to, and when (etcd `api/v3compactor`).
 //!
-//! Every member keeps the samples, so that a new leader knows how old each revision is; only the leader proposes.
+//! Every member records samples, so that a new leader has the age of each revision. Only the leader proposes
+//! compactions.
 
 use crate::config::AutoCompaction;
 use crate::time::Time;
 use std::collections::VecDeque;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
-/// How often the revision mode looks.
+/// The check interval in revision mode.
 const REVISION_INTERVAL_MS: u64 = 5 * 60 * 1000;
-/// Samples in one compaction interval of the periodic mode.
+/// The number of samples per compaction interval in periodic mode.
 const SAMPLES: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct AutoCompactor {
     mode: AutoCompaction,
     next_at: Option<Time>,
-    /// Revisions by age, the periodic mode's.
+    /// The (time, revision) samples of periodic mode, oldest first.
     samples: VecDeque<(Time, i64)>,
     next_compaction_at: Time,
 }
@@ -25,7 +26,7 @@ impl AutoCompactor {
     pub(super) fn new(mode: AutoCompaction, now: Time) -> AutoCompactor {
         let (next_at, next_compaction_at) = match mode {
             AutoCompaction::Off => (None, now),
-            // A whole period has to pass before anything is known to be that old.
+            // No revision is known to be old enough until a whole period has passed.
             AutoCompaction::PeriodMs(period_ms) => (Some(now), now.plus_ms(period_ms)),
             AutoCompaction::Revisions(_) => (Some(now.plus_ms(REVISION_INTERVAL_MS)), now),
         };
@@ -36,7 +37,7 @@ impl AutoCompactor {
         self.next_at
     }
 
-    /// The revision to compact to, if it is time; `revision` is the current one.
+    /// Returns the revision to compact to, if a compaction is due. `revision` is the current revision.
     pub(super) fn due(&mut self, now: Time, revision: i64) -> Option<i64> {
         self.next_at.filter(|at| *at <= now)?;
         match self.mode {
@@ -61,7 +62,7 @@ impl AutoCompactor {
             self.samples.pop_front();
         }
         let (at, revision) = old_enough?;
-        // It stays the oldest until a younger one is old enough.
+        // Keep this sample until a newer one is old enough.
         self.samples.push_front((at, revision));
         if now < self.next_compaction_at {
             return None;
@@ -75,7 +76,7 @@ impl AutoCompactor {
 mod tests {
     use super::*;
 
-    /// Every minute's revision is its number; what is compacted to, and when, in minutes.
+    /// Returns each compaction as (minute, revision), for a store that gains one revision per minute.
     fn compactions(mode: AutoCompaction, minutes: i64) -> Vec<(i64, i64)> {
         let mut compactor = AutoCompactor::new(mode, Time::ZERO);
         (0..=minutes)
@@ -87,29 +88,29 @@ mod tests {
     }
 
     #[test]
-    fn periodic_keeps_what_is_younger_than_the_period() {
+    fn periodic_mode_keeps_one_period() {
         let hour = AutoCompaction::PeriodMs(HOUR_MS);
         assert_eq!(compactions(hour, 200), [(60, 1), (120, 61), (180, 121)]);
     }
 
     #[test]
-    fn a_period_of_days_is_looked_at_every_hour() {
+    fn long_period_compacts_every_hour() {
         let two_hours = AutoCompaction::PeriodMs(2 * HOUR_MS);
         assert_eq!(compactions(two_hours, 250), [(120, 1), (180, 61), (240, 121)]);
     }
 
     #[test]
-    fn revision_mode_keeps_so_many_and_looks_every_five_minutes() {
+    fn revision_mode_compacts_every_five_minutes() {
         assert_eq!(compactions(AutoCompaction::Revisions(8), 16), [(10, 3), (15, 8)]);
     }
 
     #[test]
-    fn no_revision_before_the_first_is_compacted_to() {
+    fn revision_mode_skips_nonpositive_revision() {
         assert_eq!(compactions(AutoCompaction::Revisions(6), 5), []);
     }
 
     #[test]
-    fn a_period_is_sampled_ten_times() {
+    fn period_is_sampled_ten_times() {
         let mut compactor = AutoCompactor::new(AutoCompaction::PeriodMs(HOUR_MS), Time::ZERO);
         assert_eq!(compactor.next_at(), Some(Time::ZERO));
         assert_eq!(compactor.due(Time::ZERO, 1), None);

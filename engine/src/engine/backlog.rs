@@ -1,9 +1,9 @@
 //! Committed entries that have not been applied yet.
 //!
-//! One turn applies about `SLICE_KEYS` changes, so that heartbeats and serializable reads continue during a large delete.
-//! An entry that deletes more, or that may read values from disk, is *staged*: it is applied over several turns to a
-//! private copy of the state, which then replaces the engine's. The engine's state is therefore always that after a whole
-//! entry.
+//! One turn applies about `SLICE_KEYS` changes, so that heartbeats and serializable reads continue during a
+//! large delete. An entry that deletes more, or that may read values from disk, is *staged*: it is applied
+//! over several turns to a private copy of the state, which then replaces the engine's. The engine's state
+//! therefore never reflects a partially applied entry.
 
 use crate::command::{Command, Proposal};
 use crate::history::EpochId;
@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A few milliseconds of work.
 const SLICE_KEYS: u64 = 4096;
-/// The slice grows by `SLICE_KEYS` for each multiple of this that is waiting. Longer turns slow down the intake of
-/// entries, which bounds the backlog.
+/// The slice grows by `SLICE_KEYS` for each multiple of this size in the backlog. Longer turns slow down the
+/// intake of entries, which bounds the backlog.
 const GROWTH_BYTES: usize = 16 * 1024 * 1024;
 
 /// A committed entry, decoded.
@@ -25,7 +25,7 @@ const GROWTH_BYTES: usize = 16 * 1024 * 1024;
 pub(super) struct Entry {
     pub(super) index: u64,
     pub(super) term: u64,
-    /// In a leader's first entry, which has no proposals.
+    /// Present in a leader's first entry, which has no proposals.
     pub(super) epoch: Option<EpochId>,
     pub(super) size_bytes: usize,
     pub(super) proposals: Vec<Proposal>,
@@ -87,11 +87,12 @@ impl Staged {
 pub(super) struct Backlog {
     entries: VecDeque<Entry>,
     size_bytes: usize,
-    /// Of the first entry.
+    /// The progress of the first entry, if it is staged.
     staged: Option<Box<Staged>>,
-    /// In the future only in a simulation that gives slices a duration.
+    /// When the next slice may run. It is in the future only in a simulation that gives slices a duration.
     resume_at: Time,
-    /// False until the entries that were recovered from the WAL are applied. No client or peer waits before that.
+    /// False until the entries that were recovered from the WAL are applied. No client or peer waits before
+    /// that.
     is_sliced: bool,
     dependencies: Dependencies,
 }
@@ -118,7 +119,7 @@ impl Backlog {
         self.staged.is_some()
     }
 
-    /// When there is more to apply.
+    /// When to apply the next slice, if one can run.
     pub(super) fn next_at(&self) -> Option<Time> {
         (!self.is_empty() && !self.is_loading()).then_some(self.resume_at)
     }
@@ -131,8 +132,9 @@ impl Backlog {
         self.staged.as_mut()?.missing.take()
     }
 
-    /// Values that were loaded for an entry that a snapshot has since replaced are harmless: a position always has the
-    /// same value, and the next command asks again for what it lacks.
+    /// Provides loaded values to the staged entry. Values for an entry that a snapshot has since replaced are
+    /// harmless: a position always has the same value, and the next command requests any that are still
+    /// missing.
     pub(super) fn provide(&mut self, provided: Provided) {
         if let Some(staged) = &mut self.staged {
             staged.state.provide(provided);
@@ -205,7 +207,8 @@ impl Backlog {
 }
 
 impl Dependencies {
-    /// Expiries and recorded TTLs are not listed: the leader's deadlines reflect them from when they are proposed.
+    /// Records an entry's dependencies. Expiries and TTL checkpoints are omitted, because the leader's
+    /// deadlines reflect them as soon as they are proposed.
     fn scan(&mut self, entry: &Entry, is_auth_enabled: bool) {
         self.scanned_index = entry.index;
         for proposal in &entry.proposals {

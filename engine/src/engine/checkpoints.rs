@@ -1,19 +1,21 @@
-//! When a snapshot of the state is due.
+//! Decides when to write a snapshot of the state.
 //!
-//! The cost of a snapshot is proportional to the state, so one is due when the log written since the last one outweighs
-//! the state: the cost per put does not grow with the state, and a restart never replays more than it loads. The state
-//! is weighed as it was in the last snapshot, or as it is if it has shrunk since: a state that keeps all of its history
-//! grows faster than its log and would never be outweighed.
+//! The cost of a snapshot is proportional to the state, so one is due when the log since the last snapshot is
+//! larger than the state. The cost per put then does not grow with the state, and a restart never replays
+//! more than it loads. The comparison uses the size of the state in the last snapshot, or its current size if
+//! that is smaller. Otherwise a state that keeps all of its history, which grows faster than its log, would
+//! never trigger a snapshot.
 //!
-//! So that a small state is not written constantly, the log must also hold `--snapshot-count` commands or
+//! To avoid writing a small state constantly, the log must also hold `--snapshot-count` commands or
 //! `LOG_BYTES_MIN`.
 //!
-//! A paged state writes only what has changed, so one is also due whenever its write buffer is full, after
-//! `LOG_BYTES_MIN` of log, and when a compaction has freed as much as a buffer holds, so that its files are cleaned up.
-//! One also follows a compaction that passed that many index entries, so that a restart need not pack them again.
+//! A paged state writes only its changes, so a snapshot is also due whenever its write buffer is full, after
+//! `LOG_BYTES_MIN` of log, and when a compaction has freed a buffer's worth of data, so that its files are
+//! cleaned up. One also follows a compaction that covered a buffer's worth of index entries, so that a
+//! restart need not pack them again.
 //!
-//! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
-//! shell wants one, as files of its disk are damaged or are to shrink.
+//! A snapshot is due immediately when the cluster version is lowered, because an older release cannot start
+//! without it, and when the server requests one to replace damaged files or to reclaim space.
 
 use super::Engine;
 use crate::interface::DiskWork;
@@ -23,49 +25,52 @@ use crate::snapshot::{Checkpoint, meta_of};
 use crate::state::State;
 use crate::time::Time;
 
-/// After a snapshot was given up. Most often the disk has no room for it, and one that is written in vain costs as much.
+/// The retry delay after a failed snapshot. The usual cause is a full disk, and a failed attempt costs as
+/// much as a successful one.
 const REST_MS: u64 = 10_000;
 
-/// This much log counts as `--snapshot-count` commands, which could otherwise add up to gigabytes. It is one WAL segment,
-/// the least that a snapshot can free.
+/// This much log counts as `--snapshot-count` commands, which could otherwise add up to gigabytes. It is the
+/// size of one WAL segment, the minimum that a snapshot can free.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// A write buffer that fills slowly is flushed at this size, because only a high write rate needs the memory of a full one.
+/// A write buffer that fills slowly is flushed at this size, because only a high write rate needs the memory
+/// of a full one.
 const SLOW_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
-/// It fills slowly if the last checkpoint began this long ago.
+/// A buffer counts as filling slowly if the last checkpoint began this long ago.
 const SLOW_BUFFER_MS: u64 = 20_000;
 
-/// A witness's entries are empty, so it counts those.
+/// A witness's entries are empty, so it takes a snapshot after this many entries instead.
 const WITNESS_ENTRIES_MAX: u64 = 4096;
 
-/// The log since the last snapshot.
+/// Tracks snapshots and the amount of log since the last one.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoints {
     /// The last snapshot whose file is durable.
     written: Place,
-    /// The last one whose place in the log is durable, too: a restart begins with it.
+    /// The last snapshot whose log position is durable too. A restart begins from it.
     vouched_for: Place,
     being_written: Option<Place>,
-    /// When the last one began.
+    /// When the last snapshot began.
     began_at: Time,
-    /// One was given up: the next is due at this time.
+    /// When to retry after a failed snapshot.
     again_at: Option<Time>,
-    /// The last attempt that ended found no room.
+    /// The last finished attempt ran out of disk space.
     has_failed: bool,
-    /// So many more are due at once.
+    /// The number of requested snapshots that are due immediately.
     wanted: u8,
-    /// Of the state in the last snapshot.
+    /// The size of the state in the last snapshot.
     state_bytes: u64,
     history_bytes: u64,
     log_bytes: u64,
     commands: u64,
 }
 
-/// Where a snapshot stands.
+/// A snapshot's log position, and the release needed to start from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     index: u64,
-    /// The latest version that the cluster has had there and since: who starts from this snapshot must read that.
+    /// The highest cluster version at or after this position. A member that starts from this snapshot must be
+    /// able to read it.
     reader: Release,
 }
 
@@ -81,7 +86,7 @@ fn history_bytes(state: &State) -> u64 {
 }
 
 impl Checkpoints {
-    /// None asked for yet; the state as recovered is the last one's.
+    /// Starts with no snapshot requested, and treats the recovered state as that of the last snapshot.
     pub(super) fn new(written: u64, state: &State) -> Checkpoints {
         Checkpoints {
             written: Place::of(written, state),
@@ -118,7 +123,7 @@ impl Checkpoints {
         self.commands += count;
     }
 
-    /// The cluster's version behind an entry.
+    /// Records the cluster version after an applied entry.
     pub(super) fn version_is(&mut self, version: Release) {
         for place in [&mut self.written, &mut self.vouched_for].into_iter().chain(&mut self.being_written) {
             place.reader = place.reader.max(version);
@@ -137,13 +142,13 @@ impl Checkpoints {
         self.has_failed = true;
     }
 
-    /// More than that is never wanted at a time.
+    /// Requests `count` snapshots. Overlapping requests are merged by taking the maximum.
     pub(super) fn wanted(&mut self, count: u8) {
         self.wanted = self.wanted.max(count);
     }
 
-    /// The leader's snapshot has replaced the state. Until the WAL records that, a restart needs the entries that it skipped,
-    /// which may be of any release up to `this`.
+    /// Records that the leader's snapshot has replaced the state. Until the WAL records this, a restart needs
+    /// the skipped entries, which may come from any release up to `this`.
     pub(super) fn installed(&mut self, index: u64, state: &State, this: Release) {
         self.vouched_for.reader = self.vouched_for.reader.max(this);
         self.written = Place::of(index, state);
@@ -213,7 +218,8 @@ impl Engine {
         self.raft.set_congested(self.are_buffers_overfull());
     }
 
-    /// Snapshots are named by their index, so an idle member needs one more entry to replace a manifest.
+    /// Whether a requested checkpoint needs a new entry. Snapshots are named by their index, so an idle
+    /// member needs one more entry to replace a manifest.
     pub(super) fn needs_entry_for_checkpoint(&self) -> bool {
         let due = &self.checkpoints;
         self.state.values().is_paged()
@@ -222,7 +228,7 @@ impl Engine {
             && self.raft.last_index() <= due.written.index
     }
 
-    /// The oldest release that can start from what this member's disk holds.
+    /// The oldest release that can start from this member's data directory.
     pub(super) fn storage_version(&self) -> Release {
         self.checkpoints.vouched_for.reader
     }
@@ -256,13 +262,13 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_due_after_64_mib_of_log_without_enough_commands() {
+    fn snapshot_is_due_after_64_mib_of_log() {
         assert!(!is_due(MIB, 64 * MIB - 1));
         assert!(is_due(MIB, 64 * MIB));
     }
 
     #[test]
-    fn the_log_must_still_outweigh_the_state() {
+    fn snapshot_is_not_due_until_log_exceeds_state() {
         assert!(!is_due(65 * MIB, 64 * MIB));
         assert!(is_due(65 * MIB, 66 * MIB));
     }

@@ -31,7 +31,7 @@ impl Engine {
         result
     }
 
-    /// Every transfer of leadership begins here, and replaces one that is in progress.
+    /// Starts a leadership transfer, replacing any that is in progress. All transfers use this function.
     pub(super) fn transfer_to(&mut self, successor: MemberId) {
         // I26
         assert!(!successor.is_witness(), "witness {successor} was chosen to lead");

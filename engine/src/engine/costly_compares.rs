@@ -1,9 +1,9 @@
 //! Proposes transactions whose compares are too costly for apply.
 //!
-//! `COMPARE_LOOKS_MAX` is replicated, so it cannot be raised. Instead the leader evaluates such compares in the background.
-//! It then holds other commands until it has applied its whole log, brings the result up to date, and proposes the
-//! transaction with that result as the first command of the next entry. Raft commits that entry only after the same
-//! entries, so every member applies it to the state that it was evaluated on.
+//! `COMPARE_LOOKS_MAX` is replicated, so it cannot be raised. Instead the leader evaluates such compares in
+//! the background. It then holds other commands until it has applied its whole log, brings the result up to
+//! date, and proposes the transaction with that result as the first command of the next entry. Raft commits
+//! that entry only after the same entries, so every member applies it to the state that it was evaluated on.
 
 use super::Engine;
 use super::proposals::Queued;
@@ -16,17 +16,18 @@ use crate::txn::{Evaluation, is_costly, restore_results};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// After this many results were outdated by more than a slice, other commands wait for the next one.
+/// After a result has been outdated by more than a slice this many times, other commands wait for the next
+/// evaluation.
 const OUTDATED_MAX: u32 = 3;
 
 /// The leader's transactions with costly compares.
 #[derive(Debug, Default)]
 pub(super) struct CostlyCompares {
-    /// They take turns, one slice each.
+    /// Evaluated round-robin, one slice at a time.
     waiting: VecDeque<(Waiting, Box<Evaluation>)>,
-    /// Its evaluation is in a `Job::Compare`.
+    /// The transaction whose evaluation is in a `Job::Compare`.
     running: Option<Waiting>,
-    /// Other commands wait for the one that is running, or else first.
+    /// Other commands are held for the running transaction or, if there is none, for the first waiting one.
     is_holding: bool,
 }
 
@@ -38,7 +39,7 @@ struct Waiting {
 }
 
 impl CostlyCompares {
-    /// The leader has changed, so the members send their commands again.
+    /// Drops all transactions after a leader change. The members resend their commands.
     pub(super) fn clear(&mut self) {
         *self = CostlyCompares::default();
     }
@@ -47,14 +48,16 @@ impl CostlyCompares {
         self.is_holding
     }
 
-    /// Whether `Engine::decide_compares` would make progress. `is_applied` is whether the whole log is applied.
+    /// Whether `Engine::decide_compares` would make progress. `is_applied` is whether the whole log is
+    /// applied.
     pub(super) fn has_work(&self, is_applied: bool) -> bool {
         let can_continue =
             |(_, first): &(_, Box<Evaluation>)| !self.is_holding || is_applied || !first.is_done();
         self.running.is_none() && self.waiting.front().is_some_and(can_continue)
     }
 
-    /// Takes the result of a `Job::Compare`. One from an earlier term is as good, if it is for the same command.
+    /// Takes the result of a `Job::Compare`. A result from an earlier term is equally valid if it is for the
+    /// same command.
     pub(super) fn slice_ended(&mut self, id: CommandId, evaluation: Box<Evaluation>) {
         let Some(waiting) = self.running.take_if(|running| running.queued.id == id) else { return };
         if self.is_holding || evaluation.is_done() {
@@ -89,7 +92,7 @@ impl Engine {
 
     /// Corrects the outcome of a client's transaction, in case the leader has swapped its branches.
     pub(super) fn restore_results(&self, id: RequestId, applied: &Command, outcome: &mut Outcome) {
-        // The leader leaves no compare when it swaps.
+        // The leader removes all compares when it swaps the branches.
         if let Command::Txn(applied) = applied
             && applied.compares.is_empty()
             && let Some(original) = self.pending.command_of(id).filter(|command| command.may_be_costly)
@@ -103,7 +106,8 @@ impl Engine {
         }
     }
 
-    /// A slice that hangs on a disk must not hold other commands for longer than its own client waits.
+    /// Drops the running evaluation if its client has stopped waiting, so that a slice that hangs on the disk
+    /// does not hold other commands any longer.
     pub(super) fn release_abandoned_hold(&mut self) {
         let running = self.costly.running.as_ref();
         if let Some(Waiting { queued, .. }) = running.filter(|running| !self.is_waited_for(&running.queued)) {
@@ -113,7 +117,8 @@ impl Engine {
         }
     }
 
-    /// Returns the command that must begin the next entry, if there is one. It stays first until `finish_first`.
+    /// Returns the command that must begin the next entry, if there is one. It stays first until
+    /// `finish_first`.
     pub(super) fn decide_compares(&mut self) -> Option<Bytes> {
         while self.costly.running.is_none() {
             let (first, _) = self.costly.waiting.front()?;
@@ -133,7 +138,8 @@ impl Engine {
                 if self.state.applied().0 < self.raft.last_index() {
                     return None;
                 }
-                // The result would drop compares that the caller may no longer make. Apply rejects the original.
+                // The result would drop compares that the caller is no longer authorized for. Propose the
+                // original, which apply rejects.
                 if self.state.authorize_txn(caller, evaluation.txn()).is_err() {
                     return Some(queued.command.bytes.clone());
                 }

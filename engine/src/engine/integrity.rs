@@ -50,13 +50,14 @@ impl Engine {
         self.integrity.evidence()
     }
 
-    /// Whether this member serves nothing, because it knows of a second history and no leader can raise the alarm for it.
+    /// Whether this member serves no requests, because it has detected a second history and no leader can
+    /// raise the alarm for it.
     pub(super) fn is_isolated(&self) -> bool {
         let evidence = self.integrity.evidence();
         evidence.is_isolated || evidence.is_alarm_due && self.raft.leader().is_none()
     }
 
-    /// The raised ones. An isolated member adds its own.
+    /// The active alarms. An isolated member adds its own.
     pub(super) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = self.state.alarms.clone();
         if self.is_isolated() {
@@ -73,7 +74,8 @@ impl Engine {
         queries::alarm_list(&self.state, self.alarms(), caller, kind)
     }
 
-    /// After a restart, this member would let a second history replace the entries that it does not know to be committed.
+    /// Persists the commit index. Otherwise, after a restart, this member would let a second history replace
+    /// entries that it had not recorded as committed.
     pub(super) fn record_commit(&mut self) {
         if self.cluster.condition.has_log_room && !self.is_witness() {
             self.raft.record_commit();

@@ -1,7 +1,8 @@
 //! Reacts to leader changes, and tracks the transfers that a shutdown or a client waits for.
 //!
-//! A new leader knows everything that earlier leaders committed only once it has applied an entry of its own term (Raft §5.4.2, §8).
-//! Only then does it track lease deadlines and answer lease requests. A deposed leader rejects the requests that need a leader.
+//! A new leader is guaranteed to have applied everything that earlier leaders committed only once it has
+//! applied an entry of its own term (Raft §5.4.2, §8). Only then does it track lease deadlines and serve
+//! lease requests. A deposed leader rejects the requests that need a leader.
 
 use super::Engine;
 use super::pending::WaitsFor;
@@ -17,7 +18,7 @@ pub(super) struct Leadership {
     term: u64,
     leader: Option<MemberId>,
     is_leader: bool,
-    /// This member leads, and has applied an entry of its own term.
+    /// This member is the leader, and has applied an entry of its own term.
     pub(super) committed_in_term: bool,
     /// When a leader was last lost.
     lost_at: Option<Time>,
@@ -25,9 +26,9 @@ pub(super) struct Leadership {
     pub(super) transfer_until: Option<Time>,
     /// When the leader or the term last changed.
     pub(super) since: Time,
-    /// This leader is to be removed, and has already tried to hand over.
+    /// This leader is being removed, and has already tried to hand over.
     pub(super) was_handed_over: bool,
-    /// Requests that wait for a member to lead.
+    /// Pending MoveLeader requests, with their targets.
     moves: Vec<(RequestId, MemberId)>,
 }
 
@@ -39,7 +40,7 @@ impl Leadership {
 }
 
 impl Engine {
-    /// Notices a new term, a new leader, or none.
+    /// Detects a change of term or leader, including the loss of the leader.
     pub(super) fn note_leadership(&mut self) {
         let (term, leader, is_leader) = (self.raft.term(), self.raft.leader(), self.raft.is_leader());
         let before = &self.leadership;
@@ -111,14 +112,15 @@ impl Engine {
         self.give_up_leases();
     }
 
-    /// Serves the lease requests that this member's clients sent before it led.
+    /// Serves the lease requests that this member's clients sent before it became the leader.
     fn take_over_lease_questions(&mut self) {
         for (id, caller, request) in self.pending.take_unsent_lease_requests(self.now, self.now) {
             self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
         }
     }
 
-    /// Called with the term of each applied entry. A leader starts tracking lease deadlines at the first of its own.
+    /// Called with the term of each applied entry. A leader starts tracking lease deadlines at the first of
+    /// its own.
     pub(super) fn note_committed_term(&mut self, term: u64) {
         if self.raft.is_leader() && term == self.raft.term() && !self.leadership.committed_in_term {
             self.leadership.committed_in_term = true;
@@ -126,7 +128,7 @@ impl Engine {
         }
     }
 
-    /// Begins to transfer leadership to the best of the others, if this member leads and there is one.
+    /// Begins to transfer leadership to the best successor, if this member is the leader and there is one.
     pub(super) fn transfer_leadership(&mut self) {
         self.record_commit();
         let until = match self.cluster.successor(self.now, &self.raft) {
@@ -151,7 +153,7 @@ impl Engine {
         }
     }
 
-    /// A client asks for another leader.
+    /// Handles a client's MoveLeader request.
     pub(super) fn move_leader(&mut self, id: RequestId, caller: &Caller, to: MemberId) {
         let refusal = match self.state.authorize_administrator(caller) {
             Err(refusal) => refusal,
@@ -168,7 +170,7 @@ impl Engine {
         self.push_reply(id, Err(refusal));
     }
 
-    /// Answers the MoveLeader requests that have succeeded or failed.
+    /// Replies to the MoveLeader requests that have succeeded or failed.
     pub(super) fn finish_moves(&mut self) {
         for (id, to) in std::mem::take(&mut self.leadership.moves) {
             let gave_up = self.raft.is_leader() && self.raft.lead_transferee() != Some(to);

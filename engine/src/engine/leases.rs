@@ -1,4 +1,4 @@
-//! The leader's work on leases: keepalives, remaining times, expiry (the rules are told in `crate::lease`).
+//! The leader's handling of leases: keepalives, TTL checkpoints and expiry. See `crate::lease` for the rules.
 
 use super::pending::{WaitsFor, lease_of};
 use super::reads::{Asker, WaitingRead};
@@ -14,19 +14,21 @@ use crate::request::{
 use crate::state::LeaseChange;
 use std::collections::BTreeMap;
 
-/// Leases ended by one command, and remaining times noted by one: a command stays far below an entry's size.
+/// The maximum number of leases that one command expires or checkpoints, which keeps a command far below the
+/// entry size limit.
 fn leases_per_command() -> usize {
     tunable!(CommandLeases, 10_000)
 }
 
-/// Expiries that are in the log at once. A write waits for those before it, some tens of milliseconds.
+/// The maximum number of expiries in flight in the log. A write waits for those ahead of it, for some tens of
+/// milliseconds.
 const ENDING_LEASES_MAX: usize = 2048;
 
-/// Keepalives that wait until a recorded remaining time is cleared through the log.
+/// Keepalives that wait for their lease's TTL checkpoint to be cleared through the log.
 pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Asker>>;
 
 impl Engine {
-    /// A client of this member asks about a lease: only the leader has deadlines.
+    /// Routes a local client's lease request to the leader, which alone tracks deadlines.
     pub(super) fn ask_about_lease(&mut self, id: RequestId, caller: Caller, request: LeaseRequest) {
         self.wait_for(id, WaitsFor::Lease { caller: caller.clone(), request, sent_at: self.now });
         if self.raft.is_leader() {
@@ -38,7 +40,7 @@ impl Engine {
         }
     }
 
-    /// The round it waited for is confirmed and applied.
+    /// Serves a lease request whose read index has been confirmed and applied.
     pub(super) fn answer_about_lease(&mut self, asker: Asker, caller: &Caller, request: LeaseRequest) {
         if !self.leadership.committed_in_term {
             return self.tell_about_lease(asker, Err(RequestError::NotLeader));
@@ -101,7 +103,7 @@ impl Engine {
         LeaseTimeToLiveResponse { id, ttl_secs, granted_ttl_secs: lease.granted_ttl_secs, keys }
     }
 
-    /// Tells whoever asked, here or at another member.
+    /// Sends a lease response to a local client or to the member that forwarded the request.
     pub(super) fn tell_about_lease(&mut self, asker: Asker, response: Result<LeaseResponse, RequestError>) {
         match asker {
             Asker::Client(id) => self.on_lease_response(id, response),
@@ -111,7 +113,8 @@ impl Engine {
         }
     }
 
-    /// The leader has answered, if the client still waits. Where that member leads no more, the next leader is asked.
+    /// Passes the leader's response to the client, if it is still waiting. After `NotLeader`, the request is
+    /// retried with the next leader.
     pub(super) fn on_lease_response(&mut self, id: RequestId, response: Result<LeaseResponse, RequestError>) {
         let Some(request) = self.pending.asked(id) else {
             return;
@@ -134,7 +137,7 @@ impl Engine {
         self.reply(id, answer);
     }
 
-    /// The leases, the soonest to end first where this member knows.
+    /// Lists the leases, ordered by expiry if this member tracks their deadlines.
     pub(super) fn lease_list(&self) -> Response {
         let leases = if self.leadership.committed_in_term {
             self.deadlines.soonest_first()
@@ -144,7 +147,7 @@ impl Engine {
         Response::LeaseLeases(leases)
     }
 
-    /// What an applied command means for the leader's deadlines.
+    /// Updates the leader's deadlines after an applied command.
     pub(super) fn on_lease_change(&mut self, change: LeaseChange) {
         if !self.leadership.committed_in_term {
             return;
@@ -165,7 +168,8 @@ impl Engine {
         }
     }
 
-    /// A remaining time could not be cleared: whoever waits for that is told, and the next keepalive tries again.
+    /// Fails the keepalives that wait for a TTL checkpoint that could not be cleared. The next keepalive
+    /// retries.
     pub(super) fn refuse_clearing(&mut self, notes: &[(Grant, Option<i64>)], error: RequestError) {
         for (grant, _) in notes.iter().filter(|(_, remaining_secs)| remaining_secs.is_none()) {
             for asker in self.waiting_for_clear.remove(&grant.lease).unwrap_or_default() {
@@ -174,12 +178,13 @@ impl Engine {
         }
     }
 
-    /// The timers pause while the most expiries that are allowed wait to be applied.
+    /// Whether the lease timers run. They pause while the maximum number of expiries is waiting to be
+    /// applied.
     pub(super) fn do_lease_timers_run(&self) -> bool {
         self.leadership.committed_in_term && self.deadlines.ending() < ENDING_LEASES_MAX
     }
 
-    /// Ends what is due and notes what is left, by commands like any other.
+    /// Proposes commands to expire the leases that are due and to checkpoint remaining TTLs.
     pub(super) fn run_lease_timers(&mut self) {
         if !self.do_lease_timers_run() {
             return;
@@ -198,7 +203,8 @@ impl Engine {
         }
     }
 
-    /// A lease is not due while an authorized keepalive for it waits here, however long apply takes.
+    /// Takes the expired leases. A lease is skipped while an authorized keepalive for it is pending here,
+    /// however long apply takes.
     fn take_due_leases(&mut self) -> Vec<Grant> {
         let mut waiting: Option<Vec<(LeaseId, &Caller)>> = None;
         let max = leases_per_command().min(ENDING_LEASES_MAX - self.deadlines.ending());
@@ -215,7 +221,8 @@ impl Engine {
         })
     }
 
-    /// This member does not lead any more: what only a leader can say is left to the next one.
+    /// Clears all deadlines when this member loses leadership, and leaves the pending keepalives to the next
+    /// leader.
     pub(super) fn give_up_leases(&mut self) {
         self.deadlines.demote();
         let waiting = std::mem::take(&mut self.waiting_for_clear);

@@ -1,7 +1,7 @@
-//! What a member has done since it started, and how much it holds: plain numbers, for whoever watches over it.
+//! Counters and gauges for monitoring a member.
 //!
-//! Nothing here is replicated, and nothing depends on it: a member that was given a snapshot instead of the entries has
-//! counted less than the others.
+//! They are not replicated, and no behavior depends on them. A member that received a snapshot instead of the
+//! entries has lower counts than the others.
 
 use super::Engine;
 use crate::command::Command;
@@ -9,73 +9,74 @@ use crate::ids::MemberId;
 use crate::request::{TxnOpResponse, TxnResponse};
 use crate::state::{Applied, LeaseChange, Outcome};
 
-/// Bounds of the classes that `LeaseTtls` counts in: 1, 2, 4 … seconds, so many of them, and one for all longer ones.
+/// The number of bounded buckets in `LeaseTtls`, with bounds of 1, 2, 4 … seconds. One more bucket holds all
+/// longer TTLs.
 pub const LEASE_TTL_CLASSES: usize = 24;
 
-/// What was done since the start.
+/// Counters since the member started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Puts applied, those of transactions among them.
+    /// Puts applied, including those in transactions.
     pub puts: u64,
-    /// Their keys and values, in bytes.
+    /// The total size of their keys and values, in bytes.
     pub put_bytes: u64,
     /// DeleteRanges applied, however many keys each deleted.
     pub deletes: u64,
-    /// Ranges of transactions that were applied.
+    /// Range operations in applied transactions.
     pub txn_ranges: u64,
-    /// Transactions applied that did more than one thing.
+    /// Applied transactions with more than one operation.
     pub txns: u64,
-    /// Versions of keys whose memory compactions gave back.
+    /// Key versions freed by compactions.
     pub compacted_versions: u64,
     /// Leases granted.
     pub leases_granted: u64,
-    /// Leases ended, by a client or because their time was over.
+    /// Leases that were revoked or expired.
     pub leases_ended: u64,
-    /// Of those, by time.
+    /// Leases that expired. These are included in `leases_ended`.
     pub leases_expired: u64,
-    /// Keepalives that this member, leading, answered with a new deadline.
+    /// Keepalives for which this member, as the leader, extended a deadline.
     pub leases_renewed: u64,
-    /// The TTLs that leases were granted with.
+    /// The TTLs of granted leases.
     pub lease_ttls: LeaseTtls,
-    /// Clients' commands that were not known to be applied in time.
+    /// Client commands that timed out before they were known to be applied.
     pub proposals_failed: u64,
-    /// Linearizable reads that no leader confirmed in time.
+    /// Linearizable reads that timed out.
     pub reads_failed: u64,
-    /// How often this member, leading, came to its heartbeats more than an interval late.
+    /// How often this member, as the leader, sent its heartbeats more than an interval late.
     pub heartbeats_late: u64,
-    /// How often a leader was seen that was not the last one.
+    /// The number of leader changes seen.
     pub leader_changes: u64,
 }
 
-/// How long leases were to live.
+/// A histogram of granted lease TTLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTtls {
-    /// Leases by the smallest power of two, in seconds, that is not below their TTL; the last is for all above.
+    /// Lease counts by TTL in seconds, rounded up to a power of two. The last bucket holds all larger TTLs.
     pub classes: [u64; LEASE_TTL_CLASSES + 1],
-    /// All TTLs together, in seconds.
+    /// The sum of all TTLs, in seconds.
     pub sum_secs: u64,
 }
 
-/// What a member has done, and what it holds.
+/// A member's counters and gauges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measurements {
-    /// Since the start.
+    /// Counters since the member started.
     pub counters: Counters,
-    /// Keys that are there.
+    /// The number of live keys.
     pub keys: u64,
-    /// Requests of this member's clients that wait for something.
+    /// Pending requests of this member's clients.
     pub requests_pending: u64,
-    /// Of those, commands that wait to be applied.
+    /// The pending requests whose commands are waiting to be applied.
     pub proposals_pending: u64,
     /// Open watch streams.
     pub watch_streams: u64,
-    /// Watchers of all of them.
+    /// Watchers across all streams.
     pub watchers: u64,
-    /// Of those, the ones that have not been sent all that was applied.
+    /// Watchers that have not been sent all applied changes.
     pub slow_watchers: u64,
-    /// How many revisions the last of them is behind.
+    /// How many revisions the slowest watcher is behind.
     pub watch_lag_revisions: u64,
-    /// Of a leader: how many entries of its log each other member has not acknowledged.
+    /// On the leader: the number of log entries that each other member has not acknowledged.
     pub unacknowledged: Vec<(MemberId, u64)>,
 }
 
@@ -85,7 +86,7 @@ impl Engine {
         self.watches.lagging_watchers(limit)
     }
 
-    /// What the member has done and what it holds. Takes time for each watch stream.
+    /// Returns the current counters and gauges. The cost is linear in the number of watch streams.
     pub fn measurements(&self) -> Measurements {
         Measurements {
             counters: self.counters.clone(),
@@ -102,7 +103,7 @@ impl Engine {
 }
 
 impl Counters {
-    /// A command was applied.
+    /// Updates the counters for an applied command.
     pub(super) fn note_applied(&mut self, command: &Command, applied: &Applied) {
         let effect = &applied.effect;
         for change in effect.changes.iter().filter(|change| !change.is_tombstone()) {
@@ -135,7 +136,8 @@ impl Counters {
         self.txns += u64::from(operations > 1);
     }
 
-    /// How many operations it did; puts are counted by their changes.
+    /// Counts a transaction's ranges and deletes, and returns its number of operations. Puts are counted from
+    /// their changes.
     fn note_operations<R>(&mut self, done: &TxnResponse<R>) -> u64 {
         let mut operations = 0;
         for response in &done.responses {
@@ -169,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ttl_is_in_the_class_of_the_next_power_of_two() {
+    fn ttl_is_bucketed_by_next_power_of_two() {
         let mut ttls = LeaseTtls::default();
         for ttl_secs in [1, 2, 3, 4, 5, 60, 8_388_608, 8_388_609, 9_000_000_000] {
             ttls.note(ttl_secs);

@@ -1,11 +1,13 @@
 //! The leader's checks of a membership change, and the effects of an applied one.
 //!
-//! Checks of the replicated state run at apply (`state::membership`). The leader first checks liveness and a learner's progress. It
-//! logs a rejection under the command's ID, so that the client gets one answer and no later leader proposes the change.
+//! Checks of the replicated state run at apply (`state::membership`). The leader first checks liveness and a
+//! learner's progress. It logs a rejection under the command's ID, so that the client gets one response and
+//! no later leader proposes the change.
 //!
-//! A leader that is to be removed hands over first. If that fails, it proposes its own removal and steps down. The others may not
-//! know yet that the entry is committed, and may need its vote and its log. A removed member therefore answers its clients and exits
-//! only once another voter knows of the removal.
+//! A leader that is being removed hands over first. If that fails, it proposes its own removal and steps
+//! down. The others may not have learned yet that the entry is committed, and may need its vote and its log.
+//! A removed member therefore replies to its clients and exits only once another voter has learned of the
+//! removal.
 
 use super::Engine;
 use super::pending::WaitsFor;
@@ -20,36 +22,38 @@ use crate::request::Response;
 use crate::snapshot::meta_of;
 use crate::time::Time;
 
-/// How near to its leader's log a learner must be to be promoted, in percent (etcd's `readyPercentThreshold`).
+/// The percentage of the leader's log that a learner must have to be promoted (etcd's
+/// `readyPercentThreshold`).
 const LEARNER_READY_PERCENT: u64 = 90;
 
 /// The progress of this member's own removal.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
-    /// When it learned of the removal.
+    /// When this member learned of its removal.
     since: Option<Time>,
     /// Another voter knows that the removal is committed.
     others_know: bool,
-    /// The requests that wait for that, with the remaining members.
+    /// The requests that wait for `others_know`, each with the remaining members for its response.
     unanswered: Vec<(RequestId, Vec<Member>)>,
     is_told: bool,
-    /// Neither its own log nor its leader has reported the removal.
+    /// Neither this member's log nor its leader has confirmed the removal.
     is_unconfirmed: bool,
 }
 
-/// What a leader does with a change that it is asked to propose.
+/// The leader's decision on a requested membership change.
 enum Verdict {
     Propose,
     LearnerNotReady,
     Unhealthy(Rejection),
-    /// It has not led for long enough to know.
+    /// Defer the change, because this member has not been the leader for long enough to judge its peers'
+    /// health.
     Later,
     /// The change removes this leader.
     HandOver(MemberId),
 }
 
 impl Engine {
-    /// Proposes the next change that waits, once the one before it was applied.
+    /// Proposes the next queued membership change, once the previous one has been applied.
     pub(super) fn propose_changes(&mut self) {
         self.proposals.is_change_deferred = false;
         let mut postponed = 0;
@@ -83,7 +87,8 @@ impl Engine {
                     self.proposals.is_change_deferred = true;
                     return;
                 }
-                // Other changes go first, or two members that are both to be removed would hand over to each other forever.
+                // Other changes go first, or two members that are both to be removed would hand over to each
+                // other forever.
                 Verdict::HandOver(_) if postponed + 1 < self.proposals.changes_waiting() => {
                     postponed += 1;
                     self.proposals.postpone_change();
@@ -109,7 +114,8 @@ impl Engine {
             unreachable!("{command:?} waits among changes of members")
         };
         if let Some(old) = replaced_by(&self.state, change) {
-            // An operator may have removed the old member since the request was made, and then it stays out.
+            // An operator may have removed the old member since the request was made, in which case it is not
+            // replaced.
             let has_place = [old, change.member()].iter().any(|id| self.state.members().contains_key(id));
             return match has_place {
                 true if self.cluster.peers.is_silent(self.now, old) => Verdict::Propose,
@@ -123,11 +129,12 @@ impl Engine {
         if matches!(change, MembershipChange::Promote(learner) if !self.is_ready_to_vote(*learner)) {
             return Verdict::LearnerNotReady;
         }
-        // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove it.
+        // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove
+        // it.
         let is_own_removal = *change == MembershipChange::Remove(self.config.member);
         let needs_successor = is_own_removal && self.cluster.peers.has_witness();
         if !needs_successor && self.state.keeps_quorum(change, *rules).is_err() {
-            // Every member rejects it at apply.
+            // Every member rejects the change at apply.
             return Verdict::Propose;
         }
         if rules.is_strict && !self.stays_healthy(change) {
@@ -151,8 +158,8 @@ impl Engine {
         self.raft.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 
-    /// Whether a quorum of the voters after the change is working; a new member has yet to start. A failed member can always be
-    /// removed. etcd counts the members that it has been connected to for five seconds.
+    /// Whether a quorum of the voters after the change is working; a new member has yet to start. A failed
+    /// member can always be removed. etcd counts the members that it has been connected to for five seconds.
     fn stays_healthy(&self, change: &MembershipChange) -> bool {
         let voters = meta_of(&self.state).voters;
         let knows_others = self.started_at.plus_ms(self.config.healthy_after_ms) <= self.now;
@@ -170,7 +177,7 @@ impl Engine {
         }
     }
 
-    /// A member was added, removed, promoted or moved.
+    /// Handles a member that was added, removed, promoted or updated.
     pub(super) fn on_member_change(&mut self, id: MemberId) {
         let standing = match self.state.members().get(&id) {
             None => Standing::Gone,
@@ -190,7 +197,8 @@ impl Engine {
         self.effects.members = Some(self.state.members().values().cloned().collect());
     }
 
-    /// A member learns of its removal when it campaigns. Learners and witnesses never do, so they ask.
+    /// Asks the peers whether this member was removed. A voter finds out when it campaigns, but learners and
+    /// witnesses never campaign.
     pub(super) fn ask_whether_removed(&mut self) {
         if self.now < self.backoff.membership {
             return;
@@ -217,7 +225,7 @@ impl Engine {
         }
     }
 
-    /// Answers a membership request that was applied.
+    /// Replies to a membership request that was applied.
     pub(super) fn answer_change(&mut self, id: RequestId, members: Vec<Member>) {
         if self.departure.since.is_some() && !self.departure.others_know {
             self.pending.change(id, WaitsFor::Others);
@@ -227,19 +235,19 @@ impl Engine {
         }
     }
 
-    /// Another member says that this one was removed.
+    /// Handles a peer's notification that this member was removed.
     pub(super) fn on_removed(&mut self, from: MemberId) {
         let led_until_then = self.departure.since.is_some() && !self.departure.others_know;
         if led_until_then && self.state.members().get(&from).is_some_and(|from| from.is_learner) {
             // The voters may still need this member's vote.
             return;
         }
-        // I35. A leader stops sending to a member that it has removed, which then asks again.
+        // I35. A leader stops sending to a member that it has removed, so that member asks again.
         if self.departure.since.is_none() && self.raft.leader_heard() != Some(from) {
             if self.may_have_own_history() {
                 return;
             }
-            // The members that a recovery has left behind must not form a quorum while they wait to exit.
+            // The members that a recovery has excluded must not form a quorum while they wait to exit.
             self.raft.suspend();
             self.departure.is_unconfirmed = true;
         }
@@ -248,7 +256,7 @@ impl Engine {
         for (id, members) in std::mem::take(&mut self.departure.unanswered) {
             self.reply(id, Ok(Response::MemberList(members)));
         }
-        // The entry may never arrive, so this also answers the requests for this member's removal.
+        // The entry may never arrive, so also reply to the pending requests for this member's removal.
         let removal = MembershipChange::Remove(self.config.member);
         for (id, command) in self.pending.changes_of_members() {
             let proposal = command::decode(command).expect("a command of this member's own");
@@ -266,7 +274,8 @@ impl Engine {
             && (self.raft.leader_heard().is_some() || self.integrity.is_disputed())
     }
 
-    /// A removed member exits once another voter knows of the removal, and its clients have had time to get their responses.
+    /// A removed member exits once another voter knows of the removal, and its clients have had time to get
+    /// their responses.
     pub(super) fn depart(&mut self) {
         let Some(since) = self.departure.since.filter(|_| !self.departure.is_told) else { return };
         // The sender's history may arrive after its report of the removal.

@@ -13,7 +13,7 @@ use crate::request::RequestError;
 use crate::snapshot::{ReceivedSnapshot, meta_of};
 use bytes::Bytes;
 
-/// What to do about a directory that is not the one that the cluster knows.
+/// Advice for the operator when a data directory is not the one that the cluster has recorded.
 const NEXT_STEP_OF_REPLACED: &str =
     "remove the member and add it again (see docs/disaster-recovery.md#member-data-loss)";
 
@@ -23,7 +23,7 @@ impl Engine {
         if let Some((claim, is_reply)) = message.body.as_claim() {
             return self.verify(|integrity, cx| integrity.on_claim(cx, &message, &claim, is_reply));
         }
-        // A member that is behind does not know all members yet.
+        // A lagging member may not have applied the sender's addition yet.
         if message.body.is_health()
             && !self.state.members().contains_key(&from)
             && self.raft.leader_heard() != Some(from)
@@ -36,7 +36,8 @@ impl Engine {
             {
                 return self.refuse(from, reason);
             }
-            // After a restart, a hash precedes the pre-vote, which may show that the sender must stay.
+            // Do not respond to a hash: after a restart it precedes the pre-vote, which may show that the
+            // sender must not exit.
             let is_answered = !matches!(message.body, PeerBody::Removed | PeerBody::StateHash { .. });
             if self.state.removed().contains(&from) && is_answered {
                 if from.is_witness() && !self.is_witness() {
@@ -95,7 +96,7 @@ impl Engine {
 
     fn on_raft(&mut self, envelope: &PeerMessage, mut message: RaftMessage) {
         let from = envelope.from;
-        // First, because a second history may also be of a later release.
+        // Check the history first, because a second history may also come from a later release.
         if let Err(reason) = self.verify(|integrity, cx| integrity.check_raft(cx, from, &message)) {
             self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
             return self.refuse(from, reason);
@@ -105,7 +106,8 @@ impl Engine {
             if message.index <= self.raft.last_index() {
                 return self.refuse(from, too_new.to_string());
             }
-            // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot that way.
+            // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot
+            // that way.
             message.entries.clear();
         }
         if from.is_witness() {
@@ -114,14 +116,15 @@ impl Engine {
         if let Err(refused) = self.raft.step(from, message) {
             probe!("message_refused");
             match refused {
-                // I28. The leader may fail right after this message, and no other member has the proof.
+                // I28. The leader may fail right after this message, and no other member has evidence of the
+                // loss.
                 StepRefused::LogLost { from: leader, commit: acknowledged, last_index } => {
                     self.raft.quarantine();
                     // The entries may also be missing because the leader has another history.
                     self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
                     self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
                 }
-                // The follower may be of a release that does not notice a second history.
+                // The follower may run a release that does not detect a second history.
                 StepRefused::AckBeyondLog { .. } if self.leadership.committed_in_term => {
                     self.verify(|integrity, cx| integrity.raise_alarm(cx, from));
                 }
@@ -131,8 +134,8 @@ impl Engine {
         }
     }
 
-    /// Rejects a message from or for a directory other than the one that the cluster has recorded for that member. The transport has
-    /// already rejected frames of another cluster, or for another member.
+    /// Rejects a message from or for a directory other than the one that the cluster has recorded for that
+    /// member. The transport has already rejected frames of another cluster, or for another member.
     fn check_sender(&self, message: &PeerMessage) -> Result<(), String> {
         if message.exceeds_witness_role() {
             return Err(format!("witness {} sent a message that only a data member may send", message.from));
@@ -170,8 +173,9 @@ impl Engine {
         Ok(())
     }
 
-    /// A member that joined while this one was behind is unknown here, but may lead (thesis §4.1). Its Raft messages are accepted
-    /// while nobody else leads, and its probes and rosters once it does.
+    /// Checks a message from an unknown sender. A member that joined while this one was behind is unknown
+    /// here, but may be the leader (thesis §4.1). Its Raft messages are accepted while there is no other
+    /// leader, and its probes and rosters once it is the leader.
     fn check_unknown(&self, message: &PeerMessage) -> Result<(), String> {
         let from = message.from;
         if self.state.removed().contains(&from) {
@@ -189,8 +193,9 @@ impl Engine {
         }
     }
 
-    /// The incarnation in an unapplied entry. After a start, this member may not know that the entry is committed. Even if it never
-    /// is, its directory may have voted, so no other directory may vote under that ID.
+    /// The incarnation that a member published in an unapplied entry. After a start, this member may not know
+    /// that the entry is committed. Even if it is never committed, that directory may have voted, so no other
+    /// directory may vote under the same ID.
     fn incarnation_in_log(&self, member: MemberId) -> Option<Incarnation> {
         let entries = self.raft.entries_from(self.state.applied().0 + 1).into_iter();
         let proposals = entries.flat_map(|entry| command::decode_entry(entry.data).unwrap_or_default());
@@ -205,7 +210,7 @@ impl Engine {
         self.effects.refused.push((from, reason));
     }
 
-    /// Queues forwarded commands. A member that does not lead drops them, and the sender retries.
+    /// Queues forwarded commands. A member that is not the leader drops them, and the sender retries.
     fn on_forward(&mut self, from: MemberId, commands: Vec<Bytes>) {
         if !self.raft.is_leader() {
             probe!("forward_dropped");
@@ -226,7 +231,8 @@ impl Engine {
         }
     }
 
-    /// A lagging sender may repeat an applied command. It learns the outcome when it applies the entry.
+    /// Queues a forwarded command unless it was already applied. A lagging sender may resend an applied
+    /// command, and learns the outcome when it applies the entry.
     fn take_forwarded(&mut self, proposal: &Proposal, command: &[u8]) {
         if self.state.was_applied(proposal.id) {
             probe!("forward_already_applied");
@@ -236,7 +242,8 @@ impl Engine {
         self.proposals.push_forwarded(proposal, self.now, Bytes::copy_from_slice(command));
     }
 
-    /// Whether the announced snapshot may be received. Call it before storing any of it, so that a non-member uses no memory or disk.
+    /// Whether the announced snapshot may be received. Call it before storing any of it, so that a non-member
+    /// uses no memory or disk.
     ///
     /// # Errors
     /// The reason, for the log.
@@ -254,7 +261,7 @@ impl Engine {
         let place = self.effects.received.len();
         match self.try_install(&received) {
             Ok(()) => {
-                // Replaced if Raft installs it.
+                // This verdict is overwritten if Raft installs the snapshot.
                 self.effects.received.push(SnapshotVerdict::NotNeeded);
                 self.received.push((place, received));
             }

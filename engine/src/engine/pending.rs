@@ -1,10 +1,11 @@
-//! Whose client waits for what, and until when.
+//! Tracks pending client requests and their deadlines.
 //!
-//! Every request that is not answered at once is here until it is answered, abandoned or out of time. The counter of
-//! a request id only goes up and all wait equally long, so the oldest is always the first to run out of time.
+//! A request that cannot be served immediately stays here until it completes, is abandoned or times out.
+//! Request counters increase monotonically and all requests have the same timeout, so the oldest request
+//! always expires first.
 //!
-//! Commands have numbers of their own (`CommandId`). A number leads to its request from when the command is queued
-//! until it is applied or nobody waits for it any more.
+//! Commands are numbered separately (`CommandId`). A number maps to its request from when the command is
+//! queued until it is applied or abandoned.
 
 use crate::command::Encoded;
 use crate::ids::RequestId;
@@ -15,15 +16,15 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// The waiting requests of this member's clients.
+/// The pending requests of this member's clients.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     by_counter: BTreeMap<u64, PendingRequest>,
-    /// By the number of a command that waits to be applied: its request's counter.
+    /// Maps the number of each unapplied command to the counter of its request.
     commands: BTreeMap<u64, u64>,
 }
 
-/// One waiting request.
+/// A pending request.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
     pub(super) id: RequestId,
@@ -32,43 +33,44 @@ pub(super) struct PendingRequest {
     pub(super) what: WaitsFor,
 }
 
-/// What a request waits for.
+/// The event that a request is waiting for.
 #[derive(Debug)]
 pub(super) enum WaitsFor {
-    /// Its command to be applied here. Kept to be sent again when a leader is lost.
+    /// Its command being applied locally. The command is kept so that it can be resent after a leader change.
     Command {
-        /// Its own number.
+        /// The command's number.
         number: u64,
-        /// As encoded.
+        /// The encoded command.
         command: Encoded,
-        /// When it was last proposed or forwarded.
+        /// When the command was last proposed or forwarded.
         sent_at: Time,
-        /// It stands in the place of what the client asked for, which is refused with this however it ends.
+        /// Set if this command replaces the client's. The request then fails with this error, whatever the
+        /// outcome.
         refusal: Option<RequestError>,
     },
-    /// An index that a quorum confirms.
+    /// A read index confirmed by a quorum.
     Read(Caller),
-    /// The leader's answer about a lease.
+    /// The leader's response to a lease request.
     Lease {
-        /// On whose behalf.
+        /// The client's identity.
         caller: Caller,
-        /// To be asked again when the leader changes.
+        /// Kept so that it can be resent after a leader change.
         request: LeaseRequest,
-        /// When it was last asked.
+        /// When the request was last sent.
         sent_at: Time,
     },
     /// Memory for the stored values that its command reads. The command has no number yet.
     Memory,
     /// A compaction's physical work.
     Compaction,
-    /// Another leader (`leadership` knows which).
+    /// A leadership transfer (`leadership` tracks the target).
     Leader,
-    /// That others go on without this member, which was removed.
+    /// Confirmation that another voter has learned of this member's removal.
     Others,
 }
 
 impl PendingRequest {
-    /// What its client is told in any case.
+    /// The error that the client gets regardless of the outcome, if any.
     pub(super) fn refusal(&self) -> Option<RequestError> {
         match self.what {
             WaitsFor::Command { refusal, .. } => refusal,
@@ -81,7 +83,7 @@ impl PendingRequest {
         }
     }
 
-    /// The number of the command that it waits for.
+    /// The number of the command that the request is waiting for.
     pub(super) fn command(&self) -> Option<u64> {
         match self.what {
             WaitsFor::Command { number, .. } => Some(number),
@@ -109,18 +111,18 @@ impl Pending {
         assert!(before.is_none(), "request id {id} was used before");
     }
 
-    /// Removes a request that waits for memory, and returns when it came and when it times out.
+    /// Removes a request that waits for memory, and returns its arrival time and deadline.
     pub(super) fn take_times(&mut self, id: RequestId) -> Option<(Time, Time)> {
         self.take(id).map(|waiting| (waiting.since, waiting.until))
     }
 
-    /// The client left: the number of its command, if it waited for one. If that is in the log, it is applied all the
-    /// same.
+    /// Removes an abandoned request, and returns the number of its command, if any. A command that is already
+    /// in the log is still applied.
     pub(super) fn forget(&mut self, id: RequestId) -> Option<u64> {
         self.take(id)?.command()
     }
 
-    /// Whether its client still waits.
+    /// Whether the request is still pending.
     pub(super) fn contains(&self, id: RequestId) -> bool {
         self.waiting(id).is_some()
     }
@@ -131,7 +133,8 @@ impl Pending {
         Some(command)
     }
 
-    /// It is being answered with this: what its client is told, if it still waits.
+    /// Removes the request, and returns the result to send to its client, or `None` if it is no longer
+    /// pending.
     pub(super) fn answer<T>(
         &mut self,
         id: RequestId,
@@ -141,7 +144,7 @@ impl Pending {
         Some(waiting.refusal().map_or(answer, Err))
     }
 
-    /// Another way is taken to its answer: whether its client still waits for that.
+    /// Removes a request that will be completed elsewhere, and returns whether it was still pending.
     pub(super) fn finish(&mut self, id: RequestId) -> bool {
         self.take(id).is_some()
     }
@@ -162,15 +165,15 @@ impl Pending {
         Some(taken)
     }
 
-    /// The command of this number was applied: the request that waits for it, if there still is one. Asked again, as
-    /// when the command comes a second time, there is none.
+    /// Returns the request that is waiting for this applied command, if any. A second call, as for a
+    /// duplicate command, returns `None`.
     pub(super) fn take_command(&mut self, number: u64) -> Option<RequestId> {
         let counter = self.commands.remove(&number)?;
         let waiting = self.by_counter.get(&counter);
         Some(waiting.expect("a request that no longer waits leaves no command behind").id)
     }
 
-    /// It waits for something else from now on.
+    /// Changes the event that a request is waiting for.
     pub(super) fn change(&mut self, id: RequestId, what: WaitsFor) {
         if let Some(waiting) = self.by_counter.get_mut(&id.counter).filter(|waiting| waiting.id == id) {
             forget_command(&mut self.commands, waiting);
@@ -194,29 +197,30 @@ impl Pending {
         self.by_counter.values().find(|waiting| !matches!(waiting.what, WaitsFor::Compaction))
     }
 
-    /// Whether a client waits for the command of this number.
+    /// Whether a client is waiting for the command with this number.
     pub(super) fn waits_for_command(&self, number: u64) -> bool {
         self.commands.contains_key(&number)
     }
 
-    /// Membership changes do not count, because a healthy leader may defer them.
+    /// Whether any write is pending. Membership changes do not count, because a healthy leader may defer
+    /// them.
     pub(super) fn has_writes(&self) -> bool {
         self.commands.values().any(|counter| {
             matches!(&self.by_counter[counter].what, WaitsFor::Command { command, .. } if !command.changes_members)
         })
     }
 
-    /// How many commands are waited for.
+    /// The number of pending commands.
     pub(super) fn commands_waiting(&self) -> u64 {
         self.commands.len() as u64
     }
 
-    /// The numbers of all commands that are waited for, with their requests.
+    /// The numbers of all pending commands, with their request IDs.
     pub(super) fn commands(&self) -> impl Iterator<Item = (u64, RequestId)> {
         self.commands.iter().map(|(number, counter)| (*number, self.by_counter[counter].id))
     }
 
-    /// The changes of members that are waited for.
+    /// The pending membership changes.
     pub(super) fn changes_of_members(&self) -> Vec<(RequestId, Bytes)> {
         let waiting = self.by_counter.values().filter_map(|waiting| match &waiting.what {
             WaitsFor::Command { command, .. } if command.changes_members => {
@@ -227,8 +231,8 @@ impl Pending {
         waiting.collect()
     }
 
-    /// Commands last sent at or before `sent_by`, with their numbers, in the order they came; each counts as sent at
-    /// `now`.
+    /// Returns the commands last sent at or before `sent_by`, with their numbers, in arrival order. Marks
+    /// them as sent at `now`.
     pub(super) fn take_unsent_commands(&mut self, sent_by: Time, now: Time) -> Vec<(u64, Encoded)> {
         let mut unsent = Vec::new();
         for waiting in self.by_counter.values_mut() {
@@ -242,7 +246,7 @@ impl Pending {
         unsent
     }
 
-    /// Questions about leases last asked at or before `sent_by`; each counts as asked at `now`.
+    /// Returns the lease requests last sent at or before `sent_by`. Marks them as sent at `now`.
     pub(super) fn take_unsent_lease_requests(
         &mut self,
         sent_by: Time,
@@ -260,12 +264,12 @@ impl Pending {
         unsent
     }
 
-    /// Whether only a compaction's physical work keeps its client waiting.
+    /// Whether the request is waiting only for physical compaction.
     pub(super) fn waits_for_compaction(&self, id: RequestId) -> bool {
         self.waiting(id).is_some_and(|waiting| matches!(waiting.what, WaitsFor::Compaction))
     }
 
-    /// On whose behalf a read waits, where its client still does.
+    /// The caller of a read, if the read is still pending.
     pub(super) fn reader(&self, id: RequestId) -> Option<Caller> {
         match &self.waiting(id)?.what {
             WaitsFor::Read(caller) => Some(caller.clone()),
@@ -278,7 +282,8 @@ impl Pending {
         }
     }
 
-    /// The leader could not answer about a lease: the next one is asked.
+    /// Restarts the retry timer of a lease request that the leader could not serve, so that it is resent to
+    /// the next leader.
     pub(super) fn ask_again(&mut self, id: RequestId, now: Time) {
         if let Some(waiting) = self.by_counter.get_mut(&id.counter).filter(|waiting| waiting.id == id)
             && let WaitsFor::Lease { sent_at, .. } = &mut waiting.what
@@ -287,7 +292,7 @@ impl Pending {
         }
     }
 
-    /// What a lease's answer was asked for, where its client still waits.
+    /// The lease request with this ID, if it is still pending.
     pub(super) fn asked(&self, id: RequestId) -> Option<LeaseRequest> {
         match self.waiting(id)?.what {
             WaitsFor::Lease { request, .. } => Some(request),
@@ -301,14 +306,14 @@ impl Pending {
     }
 }
 
-/// Nobody waits for its command any more.
+/// Removes the request's command, if any, from `commands`.
 fn forget_command(commands: &mut BTreeMap<u64, u64>, waiting: &PendingRequest) {
     if let Some(number) = waiting.command() {
         commands.remove(&number);
     }
 }
 
-/// The lease that is asked about.
+/// The lease that the request refers to.
 pub(super) fn lease_of(request: LeaseRequest) -> LeaseId {
     match request {
         LeaseRequest::KeepAlive(id) => id,
@@ -336,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_is_there_until_it_has_its_answer_or_no_time_left() {
+    fn request_is_pending_until_finished_or_expired() {
         let mut pending = Pending::default();
         let at = Time::from_ms;
         assert_eq!((pending.next_at(), pending.len()), (None, 0));
@@ -353,14 +358,14 @@ mod tests {
 
         assert_eq!(pending.take_command(7), Some(id(1)));
         assert!(pending.finish(id(1)) && !pending.contains(id(1)) && pending.contains(id(2)));
-        assert!(!pending.contains(RequestId { boot: 2, ..id(2) }), "of another start");
+        assert!(!pending.contains(RequestId { boot: 2, ..id(2) }), "the ID belongs to another boot");
         assert!(pending.take_expired(at(59)).is_none());
         assert_eq!(pending.take_expired(at(60)).map(|late| late.id), Some(id(2)));
         assert_eq!((pending.next_at(), pending.commands_waiting()), (Some(at(70)), 0));
     }
 
     #[test]
-    fn a_question_about_a_lease_is_asked_again_after_its_time() {
+    fn lease_request_is_resent_after_retry_interval() {
         let mut pending = Pending::default();
         let request = LeaseRequest::KeepAlive(LeaseId(5));
         let asked = WaitsFor::Lease { caller: Caller::Anonymous, request, sent_at: Time::ZERO };
@@ -372,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_applied_compaction_never_times_out_and_delays_no_other_timeout() {
+    fn applied_compaction_never_times_out_or_delays_other_timeouts() {
         let (mut pending, at) = (Pending::default(), Time::from_ms);
         let [compaction, other] = [1, 2].map(|counter| RequestId { member: MemberId(1), boot: 1, counter });
         pending.add(compaction, at(0), at(10), WaitsFor::Compaction);

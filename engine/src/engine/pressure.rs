@@ -1,7 +1,9 @@
-//! `--compact-on-pressure`: compacts the oldest history before it fills the quota, the memory budget or the disk.
+//! `--compact-on-pressure`: compacts the oldest history before it fills the quota, the memory budget or the
+//! disk.
 //!
-//! Each limit leaves a *room* for history beside the live keys, and the thresholds are percentages of it. So they work alike however
-//! large the live keys are. Every member acts on its own limits, and history never raises NOSPACE there.
+//! Each limit leaves some *room* for history in addition to the live keys, and the thresholds are percentages
+//! of that room. They therefore work the same for any size of the live keys. Every member acts on its own
+//! limits, and history alone never raises NOSPACE on it.
 
 use super::Engine;
 use crate::command::Command;
@@ -10,12 +12,14 @@ use crate::request::AlarmKind;
 use crate::storage::{index_bytes_at, is_small};
 use crate::time::Time;
 
-/// A compaction begins above this percentage, and aims at `TARGET_PERCENT` but spares what watchers need.
+/// A compaction begins above this percentage. It aims for `TARGET_PERCENT`, but keeps the revisions that
+/// watchers need.
 const HIGH_PERCENT: u64 = 80;
 const TARGET_PERCENT: u64 = 70;
-/// Above this one it returns to `HIGH_PERCENT` regardless.
+/// Above this percentage, a compaction returns to `HIGH_PERCENT` regardless of watchers.
 const CRITICAL_PERCENT: u64 = 90;
-/// Followers begin this much later, so that members with equal limits do not all propose. No compaction frees less.
+/// Followers' thresholds are this much higher, so that members with equal limits do not all propose. It is
+/// also the minimum that a compaction frees.
 const STEP_PERCENT: u64 = 5;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,11 +29,11 @@ enum Limit {
     Disk,
 }
 
-/// What one limit leaves for history.
+/// The space that one limit leaves for history.
 #[derive(Clone, Copy, Debug)]
 struct Room {
     limit: Limit,
-    /// What no compaction can free.
+    /// The bytes that no compaction can free.
     live_bytes: u64,
     history_bytes_max: u64,
 }
@@ -102,7 +106,8 @@ impl Engine {
         Some(Pressure { revision, limit, overtakes_watcher: revision - 1 > spared })
     }
 
-    /// `None` if the limit is far, or if the live keys alone exceed it. A mistyped limit must not cost history for nothing.
+    /// The room under a limit. `None` if usage is far below the limit, or if the live keys alone exceed it,
+    /// so that a mistyped limit does not discard history needlessly.
     fn room(&self, limit: Limit) -> Option<Room> {
         let (kept_bytes, is_paged) = (self.state.mvcc.state_bytes(), self.state.values().is_paged());
         let disk_bytes = if self.cluster.condition.is_full() { Some(0) } else { self.space.disk_bytes };
@@ -116,7 +121,8 @@ impl Engine {
         let live_bytes = self.used_bytes(limit, self.state.mvcc.revision());
         let history_bytes_max = match limit {
             Limit::Quota | Limit::Memory => limit_bytes.checked_sub(live_bytes)?,
-            // Files settle at 1.5 times their contents, and freed history takes a while to leave them. Less than a file frees nothing.
+            // Files settle at 1.5 times their contents, and compacted history takes a while to be reclaimed.
+            // Compacting less than a file frees nothing.
             Limit::Disk => {
                 (limit_bytes.saturating_sub(live_bytes / 2 * 3) / 2).max(2 * self.limits.buffer_bytes)
             }
@@ -124,7 +130,7 @@ impl Engine {
         Some(Room { limit, live_bytes, history_bytes_max })
     }
 
-    /// After a compaction at this revision.
+    /// The bytes that count towards the limit after a compaction at this revision.
     fn used_bytes(&self, limit: Limit, revision: i64) -> u64 {
         match limit {
             Limit::Quota | Limit::Disk => self.state.mvcc.totals_at(revision)[1].bytes,

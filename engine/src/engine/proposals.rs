@@ -1,7 +1,8 @@
-//! From commands to entries: gathered while the disk is busy, proposed as few entries, or forwarded to who leads.
+//! Batches commands while the disk is busy, and proposes them in as few entries as possible or forwards them
+//! to the leader.
 //!
-//! A command that nobody waits for any more is not worth an entry, nor is a second copy of one that is under way:
-//! beyond what the disk and the links carry, both would take the place of those that are waited for.
+//! Abandoned commands and duplicates of in-flight commands are dropped. Under overload, they would take disk
+//! and network capacity from commands that clients are waiting for.
 
 use super::Engine;
 use super::admission::admit_size;
@@ -17,37 +18,37 @@ use crate::txn::is_costly;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Entries proposed in one go: more would only wait in raft's queue.
+/// The maximum number of entries proposed at once. More would only wait in Raft's queue.
 const ENTRIES_AT_ONCE: usize = 4;
-/// Commands of this member are encoded side by side in buffers of this size, a larger one in one of its own.
+/// This member's commands are encoded into shared buffers of this size. A larger command gets its own buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// A forwarded frame carries about so many bytes of commands, one large command excepted.
+/// The approximate maximum size of the commands in a forwarded frame. A single command may exceed it.
 const FORWARD_BYTES: usize = 256 * 1024;
-/// Numbers in a frame that cancels commands: 64 KiB.
+/// The maximum number of commands cancelled by one frame, which makes 64 KiB.
 const CANCELLED_AT_ONCE: usize = 8192;
 
 /// Commands that wait to be proposed or forwarded.
 #[derive(Debug)]
 pub(super) struct Proposals {
-    /// Encoded. On a follower only commands of its own; on a leader those of others too.
+    /// Encoded commands. A follower queues only its own; the leader also queues forwarded ones.
     queue: VecDeque<Queued>,
-    /// Likewise, changes of members: a leader proposes them one at a time (`membership`).
+    /// Membership changes, which the leader proposes one at a time (`membership`).
     changes: VecDeque<Queued>,
-    /// What others forwarded to this leader and is in its queue or its log: there it stays while this member leads
-    /// in its term, so a second copy would only be a second entry.
+    /// The forwarded commands that are in this leader's queue or log. They cannot be lost during its term, so
+    /// duplicates are dropped.
     in_flight: BTreeSet<CommandId>,
-    /// Commands of this member that nobody waits for any more, by their numbers: to be said to who leads.
+    /// The numbers of this member's abandoned commands, which have yet to be reported to the leader.
     cancelled: Vec<u64>,
-    /// Where the next commands are encoded. Full, it is followed by another as large, and lives as long as any of
-    /// its commands waits.
+    /// The buffer for encoding the next commands. When it is full, another of the same size replaces it. The
+    /// old one is freed once none of its commands is pending.
     buffer: BytesMut,
-    /// Of this member's commands, in this boot.
+    /// The number of this member's last command in this boot.
     pub(super) last_number: u64,
-    /// The boot in command IDs, if it is above this member's own count.
+    /// The boot to use in command IDs, if it is higher than this member's own boot count.
     adopted_boot: u32,
     /// The applied index at which Raft rejected the last proposal. Applying entries makes room for more.
     rejected_at: Option<u64>,
-    /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
+    /// The next membership change was evaluated, and is waiting for a timer or an acknowledgement.
     pub(super) is_change_deferred: bool,
 }
 
@@ -65,7 +66,7 @@ fn encoded(bytes: Bytes, command: &Command) -> Encoded {
 }
 
 impl Proposals {
-    /// Nothing waits and nothing is in flight.
+    /// Creates empty queues.
     pub(super) fn new() -> Proposals {
         Proposals {
             queue: VecDeque::new(),
@@ -80,7 +81,7 @@ impl Proposals {
         }
     }
 
-    /// Numbers go up in the order in which commands are queued; some are never used.
+    /// Allocates a command number. Numbers increase in queue order, possibly with gaps.
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -95,27 +96,27 @@ impl Proposals {
         queue.push_back(Queued { id, since, command });
     }
 
-    /// The oldest change of members that waits.
+    /// The oldest queued membership change.
     pub(super) fn next_change(&self) -> Option<&Queued> {
         self.changes.front()
     }
 
-    /// That change waits for the others.
+    /// Moves the oldest membership change to the back of the queue.
     pub(super) fn postpone_change(&mut self) {
         self.changes.rotate_left(1);
     }
 
-    /// How many changes of members wait.
+    /// The number of queued membership changes.
     pub(super) fn changes_waiting(&self) -> usize {
         self.changes.len()
     }
 
-    /// That change was proposed, or is not wanted.
+    /// Removes the oldest membership change, after it was proposed or dropped.
     pub(super) fn take_change(&mut self) {
         self.changes.pop_front();
     }
 
-    /// Takes a command that another member forwarded, unless it is in the queue or the log already.
+    /// Queues a forwarded command, unless it is already in the queue or the log.
     pub(super) fn push_forwarded(&mut self, proposal: &Proposal, since: Time, command: Bytes) {
         let id = proposal.id;
         if id.number > 0 && !self.in_flight.insert(id) {
@@ -125,17 +126,18 @@ impl Proposals {
         self.push(id, since, encoded(command, &proposal.command));
     }
 
-    /// It was applied, or whoever forwarded it has nobody who waits for it any more. In the log it stays.
+    /// Stops tracking a forwarded command that was applied or cancelled. If it is already in the log, it
+    /// stays there.
     pub(super) fn forget(&mut self, id: CommandId) {
         self.in_flight.remove(&id);
     }
 
-    /// Nobody waits for this command of this member's any more.
+    /// Records that the client of a local command has stopped waiting.
     pub(super) fn cancel(&mut self, number: Option<u64>) {
         self.cancelled.extend(number);
     }
 
-    /// Who leads has changed: what is queued is sent again by those whose clients wait for it.
+    /// Drops all queued commands after a leader change. Members resend the ones that are still pending.
     pub(super) fn clear(&mut self) {
         self.queue.clear();
         self.changes.clear();
@@ -144,9 +146,10 @@ impl Proposals {
 }
 
 impl Engine {
-    /// Proposes or forwards a client's command. NOSPACE is a result like any other, so it needs a state that is current.
+    /// Proposes or forwards a client's command. A NOSPACE error must be linearizable like any other result,
+    /// so it requires a current state.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
-        // An only member has applied everything that was acknowledged.
+        // The only member of a cluster has applied everything that was acknowledged.
         let is_current = self.state.members().len() == 1 && self.state.applied().0 == self.raft.committed();
         if !is_current && self.seems_full(&command) && self.raft.leader().is_some() {
             self.read(id, caller, WaitingRead::Write(id, Box::new(command)));
@@ -165,7 +168,8 @@ impl Engine {
         }
     }
 
-    /// Returns the command's number, unless it is rejected. The request came at `since`, and times out at `until`.
+    /// Queues a client's command, and returns its number unless it is rejected. The request arrived at
+    /// `since`, and times out at `until`.
     pub(super) fn queue_request(
         &mut self,
         id: RequestId,
@@ -194,26 +198,27 @@ impl Engine {
         Some(number)
     }
 
-    /// An old image of the disk has an old boot count, so the cluster would drop this member's commands as repeats. The skip is
-    /// random, because commands of earlier runs may still be in flight.
+    /// Skips command IDs that are already used. A member restored from an old disk image has an old boot
+    /// count, so the cluster would drop its commands as duplicates. The skip is random, because commands of
+    /// earlier runs may still be in flight.
     fn skip_used_ids(&mut self) {
         let (boot, number) = self.state.window.latest(self.config.member);
         if (boot, number) > (self.own_id(0).boot, self.proposals.last_number) {
             self.proposals.adopted_boot = boot;
-            // No member counts that far, and a peer's command must not cause an overflow.
+            // No real number gets this high, but a peer's command must not cause an overflow.
             let used = number.min(u64::MAX / 2).max(self.proposals.last_number);
             self.proposals.last_number = used + self.random.below(1 << 40);
         }
     }
 
-    /// Proposes something of this member's own accord. Nobody waits for it, and it may be lost: who proposes it
-    /// looks again later.
+    /// Proposes an internal command. No client waits for it and it may be lost, so the caller must check
+    /// later and retry.
     pub(super) fn propose_own(&mut self, command: Command) {
         let command = self.encode_own(0, Caller::Member, command);
         self.proposals.push(self.own_id(0), self.now, command);
     }
 
-    /// Of this member, in this boot.
+    /// The ID of this member's command with this number, in the current boot.
     pub(super) fn own_id(&self, number: u64) -> CommandId {
         CommandId {
             member: self.config.member,
@@ -228,14 +233,14 @@ impl Engine {
         encoded(bytes, &proposal.command)
     }
 
-    /// In place of a command that this leader does not propose, under its id.
+    /// Queues a substitute for a command that this leader will not propose, under the same ID.
     pub(super) fn propose_instead(&mut self, proposal: &Proposal) {
         let bytes = encode(&mut self.proposals.buffer, proposal);
         self.proposals.push(proposal.id, self.now, encoded(bytes, &proposal.command));
     }
 
-    /// Hands what has gathered to raft, or to whoever leads. Without a leader it stays, until its clients are told
-    /// that time is up.
+    /// Proposes the queued commands to Raft, or forwards them to the leader. Without a leader, they stay
+    /// queued until their requests time out.
     pub(super) fn propose_or_forward(&mut self) {
         let cancelled = std::mem::take(&mut self.proposals.cancelled);
         if self.raft.is_leader() {
@@ -252,8 +257,8 @@ impl Engine {
         }
     }
 
-    /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade among them
-    /// changes `entry_format`. Any leader waits for a WAL, apply or flush that has fallen behind.
+    /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade
+    /// among them changes `entry_format`. Any leader waits for a WAL, apply or flush that has fallen behind.
     fn is_catching_up(&self) -> bool {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
             || self.raft.is_backlogged()
@@ -265,7 +270,7 @@ impl Engine {
         self.proposals.len() > 0 && !self.raft.is_leader() && self.raft.leader().is_some()
     }
 
-    /// Whether the next entry need not wait for anything to happen.
+    /// Whether another entry can be proposed without waiting for an event.
     pub(super) fn should_propose_more(&self) -> bool {
         if self.is_catching_up() {
             return false;
@@ -276,8 +281,8 @@ impl Engine {
                 && !self.proposals.is_change_deferred
     }
 
-    /// Whether another entry could be proposed at once. While enough writes are in flight, commands gather for the
-    /// next one; with the disk idle nothing ever waits.
+    /// Whether another entry could be proposed immediately. While enough writes are in flight, commands
+    /// accumulate for the next entry. With an idle disk, they never wait.
     fn can_propose_more(&self) -> bool {
         let has_room = self.raft.uncommitted_writes() < self.config.persists_in_flight_max;
         self.raft.is_leader()
@@ -309,7 +314,8 @@ impl Engine {
                 EntryBuilder::new(self.entry_format(), commands().map(|bytes| bytes.len() + 4).sum());
             commands().for_each(|command| entry.push(command));
             if !self.raft.propose(entry.finish()) {
-                // Raft has too much uncommitted, or hands leadership on: they wait at the front.
+                // Raft has too many uncommitted entries or is transferring leadership. Requeue the commands
+                // at the front.
                 for queued in taken.into_iter().rev() {
                     self.proposals.queue.push_front(queued);
                 }
@@ -323,8 +329,8 @@ impl Engine {
         }
     }
 
-    /// The front of the queue, so many commands and bytes of it, one large command excepted. Those that nobody waits
-    /// for are passed over.
+    /// Takes up to `commands_max` commands and `bytes_max` bytes from the front of the queue. A single
+    /// command may exceed `bytes_max`. Abandoned commands are dropped.
     fn take_from_queue(&mut self, commands_max: usize, bytes_max: usize) -> Vec<Queued> {
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -347,8 +353,9 @@ impl Engine {
         taken
     }
 
-    /// Other members say so when they have nobody who waits. What they cannot say, being gone or cut off, is that a
-    /// client of theirs has waited as long as one of this member's would.
+    /// Whether a client is still waiting for the command. Other members cancel their abandoned commands, but
+    /// cannot if they are down or partitioned, so a forwarded command also expires after this member's
+    /// request timeout.
     pub(super) fn is_waited_for(&self, queued: &Queued) -> bool {
         let id = queued.id;
         if id.number == 0 {
@@ -373,9 +380,10 @@ impl Engine {
         }
     }
 
-    /// A forward, or its answer, may get lost: what has waited for an election timeout is sent again. A leader's own
-    /// are in its queue or its log and stay there while it leads; without a leader there is nobody to ask. Looks once
-    /// a heartbeat, since it looks at all that waits.
+    /// Resends the requests that have been pending for an election timeout, because a forward or its response
+    /// may be lost. A leader has nothing to resend, because its own commands stay in its queue or log. Runs
+    /// only once per heartbeat interval, because it scans all pending requests, and only if there is a
+    /// leader.
     pub(super) fn repeat_forwards(&mut self) {
         if self.raft.is_leader() || self.raft.leader().is_none() || self.now < self.backoff.forwards {
             return;
@@ -384,8 +392,8 @@ impl Engine {
         self.send_again(self.config.election_timeout_ms);
     }
 
-    /// Puts the commands whose outcome is unknown in the queue again. What was applied already is dropped by the
-    /// dedup window.
+    /// Requeues the commands whose outcome is unknown. The dedup window drops those that were already
+    /// applied.
     pub(super) fn send_again(&mut self, sent_before_ms: u64) {
         let sent_by = Time::from_ms(self.now.as_ms().saturating_sub(sent_before_ms));
         for (number, command) in self.pending.take_unsent_commands(sent_by, self.now) {

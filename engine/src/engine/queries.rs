@@ -1,4 +1,5 @@
-//! The requests that only read the state, and their authorization. The engine decides when the state is recent enough.
+//! The requests that only read the state, and their authorization. The engine decides when the state is
+//! recent enough.
 
 use crate::effects::ReadQuery;
 use crate::peer_message::LeaseRequest;

@@ -1,4 +1,4 @@
-//! Raises the NOSPACE alarm, and disarms it once every member has had clear room for a minute.
+//! Raises the NOSPACE alarm, and disarms it once every member has been well below its limits for a minute.
 
 use super::Engine;
 use crate::command::{Command, Proposal};
@@ -8,7 +8,7 @@ use crate::state::grows;
 use crate::storage::index_bytes_at;
 use crate::time::Time;
 
-/// A member has clear room below this percentage of its limits. The margin keeps the alarm from flapping.
+/// A member has *clear room* below this percentage of its limits. The margin keeps the alarm from flapping.
 const CLEAR_PERCENT: u64 = 85;
 const CLEAR_MS: u64 = 60_000;
 
@@ -17,10 +17,10 @@ pub(super) struct Quota {
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_alarm: bool,
     raise_at: Time,
-    /// The cost of the write for which this member last raised the alarm. Its client is likely to repeat it.
+    /// The cost of the write for which this member last raised the alarm. Its client is likely to retry it.
     pub(super) rejected_bytes: u64,
     measure_at: Time,
-    /// Since when this leader has known of clear room on every member.
+    /// Since when this leader has seen clear room on every member.
     clear_since: Option<Time>,
 }
 
@@ -29,7 +29,8 @@ pub(super) fn no_space(member: MemberId) -> Alarm {
 }
 
 impl Engine {
-    /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota may be larger.
+    /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota
+    /// may be larger.
     pub(super) fn note_growth(&mut self, proposal: &Proposal, is_ok: bool) {
         if !self.is_over_quota(0) || self.state.has_alarm(AlarmKind::NoSpace) {
             self.quota.needs_alarm = false;
@@ -48,8 +49,8 @@ impl Engine {
         self.state.mvcc.totals_at(self.charged_from())[1].bytes
     }
 
-    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an excess that was
-    /// since resolved raises nothing.
+    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an
+    /// excess that was since resolved raises nothing.
     pub(super) fn enforce_quota(&mut self) {
         let is_exceeded = self.quota.needs_alarm && self.is_over_quota(0);
         if is_exceeded && self.raft.leader().is_some() && self.now >= self.quota.raise_at {
@@ -58,7 +59,7 @@ impl Engine {
         }
     }
 
-    /// Updates what this member tells the others about its room and its watchers.
+    /// Updates the free space and watcher progress that this member reports to the others.
     pub(super) fn measure_space(&mut self) {
         if self.now >= self.quota.measure_at {
             self.quota.measure_at = self.now.plus_ms(self.config.election_timeout_ms / 2);
@@ -72,7 +73,7 @@ impl Engine {
         let is_clear = |bytes: u64, limit_bytes: u64| {
             u128::from(bytes) * 100 <= u128::from(limit_bytes) * u128::from(CLEAR_PERCENT)
         };
-        // A write that can never fit must not keep all others out.
+        // A write that can never fit must not block all other writes.
         let rejected_bytes = self.quota.rejected_bytes.min(self.config.quota_bytes / 2);
         let index_bytes = || index_bytes_at(&self.state, &self.limits, self.charged_from());
         is_clear(self.charged_bytes() + rejected_bytes, self.config.quota_bytes)

@@ -1,4 +1,4 @@
-//! What becomes of raft's output: messages, writes, snapshots, what is committed and which reads are confirmed.
+//! Processes Raft's output: messages, WAL writes, snapshots, committed entries and confirmed reads.
 
 use super::Engine;
 use crate::cluster::integrity::Integrity;
@@ -10,7 +10,7 @@ use crate::snapshot::OutgoingSnapshot;
 use crate::state::TokenChange;
 
 impl Engine {
-    /// Runs raft's output: what it sends, what it writes, what it has committed.
+    /// Takes Raft's messages, writes and committed entries, and processes them.
     pub(super) fn take_raft_output(&mut self) {
         let mut output = self.raft.take_output();
         let waiting = output.persist.iter_mut().flat_map(|persist| &mut persist.then_send);
@@ -42,7 +42,7 @@ impl Engine {
         }
     }
 
-    /// Streams the present state to a member that lags behind the log.
+    /// Streams the current state to a member that lags behind the log.
     fn send_snapshot(&mut self, to: MemberId, message: RaftMessage) {
         let meta = message.snapshot.clone().expect("raft announces the snapshot that it was given");
         probe!("snapshot_sent");
@@ -55,7 +55,8 @@ impl Engine {
         self.effects.send_snapshots.push(OutgoingSnapshot { message, meta, state });
     }
 
-    /// Raft took the snapshot that was received, or it did not and the state here is newer.
+    /// Installs the received snapshot if Raft accepted it. Otherwise the local state is newer, and the
+    /// snapshot is dropped.
     fn finish_received(&mut self, installed: Option<SnapshotMeta>) {
         let received = std::mem::take(&mut self.received);
         probe!("snapshot_received_too_late", installed.is_none() && !received.is_empty());
@@ -74,7 +75,7 @@ impl Engine {
         let (place, received) = received.expect("raft installs what it was handed");
         self.effects.received[place] = SnapshotVerdict::Installed;
         if self.state.auth().is_enabled() {
-            // What became of their users in the entries that are passed over is not known.
+            // Invalidate all tokens, because the skipped entries may have changed their users.
             self.effects.tokens.push(TokenChange::AllVoid);
         }
         // I34

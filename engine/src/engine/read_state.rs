@@ -1,4 +1,4 @@
-//! Answers reads between two turns, on any thread, as the next turn would answer them.
+//! Serves reads between two turns, on any thread, with the results that the next turn would give.
 
 use super::Engine;
 use crate::auth::{Asked, Auth};
@@ -8,10 +8,11 @@ use crate::ids::RequestId;
 use crate::mvcc::View;
 use crate::request::{Caller, RangeRequest, RequestError};
 
-/// What a Range needs of the engine. It is valid only until the next call of `Engine::handle` or `Engine::poll` (I30).
+/// The engine state needed to serve a Range. It is valid only until the next call of `Engine::handle` or
+/// `Engine::poll` (I30).
 #[derive(Debug)]
 pub struct ReadState {
-    /// Its counter is 0, which no pending request has.
+    /// A placeholder ID with counter 0, which no pending request has.
     id: RequestId,
     view: View,
     auth: Auth,
@@ -47,7 +48,8 @@ impl ReadState {
 }
 
 impl Engine {
-    /// Call it after `poll`. `None` if the engine may reject reads, or must see them to release leases.
+    /// Returns the state for reads outside a turn. Call it after `poll`. `None` if the engine may reject
+    /// reads, or must see them to release leases.
     #[doc(hidden)]
     pub fn read_state(&self) -> Option<ReadState> {
         let is_ordinary = self.admit_caller(true).is_ok()

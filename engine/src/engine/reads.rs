@@ -1,12 +1,15 @@
-//! Linearizable reads: many share one round, and none rides on a round that began before it came.
+//! Linearizable reads. Reads are batched into rounds, and a read never uses a round that began before it
+//! arrived.
 //!
-//! A round is one question to a quorum ("do I still lead?") by the leader, or one question to the leader by a
-//! follower. One is under way at a time; what comes meanwhile waits for the next (raft §8, thesis 6.4). A question
-//! that gets no answer is asked again under a new number: numbers are never used twice (etcd-io/raft #397). The answer to
-//! any of a round's questions confirms it, because a round trip may take longer than the interval between retries.
+//! In a round, the leader confirms its leadership with a quorum, or a follower requests a read index from the
+//! leader. Only one round is in progress at a time, and reads that arrive meanwhile wait for the next (Raft
+//! §8, thesis 6.4). A request that gets no response is retried with a new attempt number, and numbers are
+//! never reused (etcd-io/raft #397). A response to any attempt confirms the round, because a round trip may
+//! take longer than the retry interval.
 //!
-//! A follower's request carries its term. If that is the leader's term and the two are a quorum, the leader responds
-//! without a round: both were still in that term after the read began, so no later leader had been elected before it.
+//! A follower's request carries its term. If that is the leader's term and the two are a quorum, the leader
+//! responds without a round: both were still in that term after the read began, so no later leader had been
+//! elected before it.
 
 use super::{Engine, queries};
 use crate::cluster::TWO_HISTORIES;
@@ -20,49 +23,50 @@ use crate::request::{AlarmKind, AuthRead, Caller, RequestError, Response};
 use crate::time::Time;
 use std::collections::VecDeque;
 
-/// Reads at every stage.
+/// All pending linearizable reads.
 #[derive(Debug)]
 pub(super) struct Reads {
-    /// For the next round.
+    /// Reads that wait for the next round.
     waiting: Vec<WaitingRead>,
     round: Option<Round>,
-    /// Confirmed at an index that is not applied yet.
+    /// Reads that are confirmed at an index that is not applied yet.
     confirmed: VecDeque<(u64, Vec<WaitingRead>)>,
-    /// Number of the last question to a leader; begins with the boot, see `Reads::new`.
+    /// The attempt number of the last read index request. Its initial value is derived from the boot; see
+    /// `Reads::new`.
     pub(super) last_attempt: u64,
     /// The latest term whose leader is known to accept requests with a term. Earlier releases ignore them.
     pub(super) announced_term: u64,
 }
 
-/// What waits for an index.
+/// A request that waits for a read index.
 #[derive(Debug)]
 pub(super) enum WaitingRead {
     /// A client's Range or read-only Txn.
     Query(RequestId, ReadQuery),
-    /// A client's write, for which this member had no room when it came.
+    /// A client's write, for which this member had no room when it arrived.
     Write(RequestId, Box<Command>),
     /// A client's LeaseLeases.
     Leases(RequestId),
     /// A client's MemberList.
     Members(RequestId),
-    /// A client's list of alarms.
+    /// A client's request to list alarms.
     Alarms(RequestId, Option<AlarmKind>),
-    /// A client's question whether the cluster can go back to this release.
+    /// A client's request to validate a downgrade to this release.
     Downgrade(RequestId, Release),
-    /// A client's question about users and roles.
+    /// A client's read of users or roles.
     Auth(RequestId, AuthRead),
-    /// A question about a lease, on the leader: by a client of its own or by another member for one of its.
+    /// On the leader: a lease request from a local client, or forwarded by another member.
     Lease(Asker, Caller, LeaseRequest),
-    /// Another member's question, on the leader.
+    /// On the leader: another member's read index request.
     Member {
-        /// Who asks.
+        /// The requesting member.
         from: MemberId,
-        /// Its number for the question.
+        /// The request's attempt number.
         attempt: u64,
     },
 }
 
-/// Who asks about a lease.
+/// The origin of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asker {
     /// A client of this member.
@@ -75,16 +79,16 @@ pub(super) enum Asker {
 struct Round {
     question: Question,
     since: Time,
-    /// What this member had applied when it asked.
+    /// This member's applied index when the round began.
     applied: u64,
     reads: Vec<WaitingRead>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Question {
-    /// The leader's, to a quorum.
+    /// The leader's request to a quorum.
     Quorum(ReadTicket),
-    /// A follower's, to the leader: the number of the first attempt.
+    /// A follower's request to the leader, with the number of the first attempt.
     Leader(u64),
 }
 
@@ -92,8 +96,8 @@ enum Question {
 const ATTEMPTS_PER_BOOT: u64 = 1 << 40;
 
 impl Reads {
-    /// No reads. Questions are numbered apart for each boot: the answer to one of an earlier boot may still arrive, and
-    /// its index is older than what was acknowledged since.
+    /// Creates an empty set of reads. Each boot has its own range of attempt numbers, because a response for
+    /// an earlier boot may still arrive, with an index that predates later acknowledged writes.
     pub(super) fn new(boot: u32) -> Reads {
         Reads {
             waiting: Vec::new(),
@@ -108,14 +112,15 @@ impl Reads {
         self.waiting.push(waiting);
     }
 
-    /// The round will not be answered: its reads go into the next one.
+    /// Abandons the current round, and moves its reads to the next one.
     fn give_up_round(&mut self) {
         if let Some(round) = self.round.take() {
             self.waiting.extend(round.reads);
         }
     }
 
-    /// Whoever was asked leads no more, or not the same term: the next round asks who does.
+    /// Abandons a follower's round after a change of leader or term. The next round is sent to the new
+    /// leader.
     pub(super) fn leader_changed(&mut self) {
         if self.round.as_ref().is_some_and(|round| matches!(round.question, Question::Leader(_))) {
             probe!("read_index_across_leader_change");
@@ -144,7 +149,8 @@ impl Reads {
         self.waiting.iter().chain(in_round).chain(confirmed).filter_map(WaitingRead::as_keepalive)
     }
 
-    /// Questions of other members and about leases, which a member that does not lead cannot answer.
+    /// Removes the requests that only a leader can serve: lease requests and other members' read index
+    /// requests.
     pub(super) fn take_for_leader(&mut self) -> Vec<WaitingRead> {
         probe!(
             "read_round_dropped",
@@ -184,7 +190,7 @@ fn is_for_leader(read: &WaitingRead) -> bool {
 }
 
 impl Engine {
-    /// Begins a round for what waits, unless one is under way.
+    /// Begins a round for the waiting reads, unless one is in progress.
     pub(super) fn ask_for_read_index(&mut self) {
         if self.next_read_retry_at().is_some_and(|at| self.now >= at) {
             probe!("read_index_retried");
@@ -228,7 +234,7 @@ impl Engine {
         attempt
     }
 
-    /// Another member requests a read index. `term` was its term when it did.
+    /// Handles another member's read index request. `term` is the sender's term at the time of the request.
     pub(super) fn on_read_index(&mut self, from: MemberId, attempt: u64, term: Option<u64>) {
         let index = term.and_then(|term| self.raft.read_index_confirmed_by(from, term));
         probe!("read_confirmed_by_its_follower", index.is_some());
@@ -239,7 +245,7 @@ impl Engine {
         }
     }
 
-    /// When a question to the leader is asked again.
+    /// When to retry the read index request to the leader.
     pub(super) fn next_read_retry_at(&self) -> Option<Time> {
         let round = self.reads.round.as_ref()?;
         match round.question {
@@ -248,18 +254,19 @@ impl Engine {
         }
     }
 
-    /// A quorum has confirmed that this member led when it asked.
+    /// Handles a quorum's confirmation that this member was the leader when the round began.
     pub(super) fn on_read_confirmed(&mut self, ticket: ReadTicket, index: u64) {
         if let Some(Round { applied, reads, .. }) = self.reads.take_round(Question::Quorum(ticket)) {
-            // I12: what was applied when the leader asked was committed, and is at or below what a quorum confirms.
+            // I12: entries that were applied when the round began are committed, so the confirmed index
+            // covers them.
             assert!(index >= applied, "a read at {index} confirmed, asked with {applied} applied");
             self.confirm(index, reads);
         }
     }
 
-    /// The leader has answered a question of this member's. Where it does not lead any more, the question stays as
-    /// if it had no answer: it is asked again later, or of the next leader at once. Asked again right away, the two
-    /// members would do nothing else until the news comes.
+    /// Handles the response to a read index request. If the sender is no longer the leader, the response is
+    /// ignored, and the request is retried later or as soon as there is a new leader. An immediate retry
+    /// would make the two members spin until then.
     pub(super) fn on_read_index_reply(&mut self, attempt: u64, index: Option<u64>) {
         let Some(index) = index else {
             probe!("read_index_sent_to_non_leader");
@@ -274,7 +281,7 @@ impl Engine {
         );
         probe!("late_read_index_response_ignored", round.is_none());
         if let Some(round) = round {
-            // I29: a leader has committed everything that was applied before it was asked.
+            // I29: a leader has committed everything that was applied before the request was sent.
             if index < round.applied {
                 let evidence = format!(
                     "the leader has committed up to entry {index}, and this member up to {}",
@@ -317,7 +324,8 @@ impl Engine {
         }
     }
 
-    /// Serves the confirmed keepalives whose result the backlog cannot change, so that sessions survive a long delete.
+    /// Serves the confirmed keepalives whose result the backlog cannot change, so that sessions survive a
+    /// long delete.
     pub(super) fn serve_independent_keepalives(&mut self) {
         if self.backlog.is_empty() || !self.leadership.committed_in_term {
             return;
@@ -337,7 +345,7 @@ impl Engine {
         independent.into_iter().for_each(|read| self.serve_read(read));
     }
 
-    /// Where its client still waits, and may read that.
+    /// Serves a confirmed read, if its client is still waiting and is authorized.
     fn serve_read(&mut self, read: WaitingRead) {
         match read {
             WaitingRead::Query(id, query) => {
@@ -384,7 +392,7 @@ impl Engine {
         }
     }
 
-    /// Answers a client that waits for a read, by who it is.
+    /// Replies to a pending read with the result of `answer` for its caller.
     fn answer_reader(
         &mut self,
         id: RequestId,
@@ -405,7 +413,7 @@ mod tests {
         WaitingRead::Leases(RequestId { member: MemberId(1), boot: 1, counter })
     }
 
-    /// Two reads under way as one question, and one that came later.
+    /// Two reads in the current round, and one that arrived later.
     fn asked(question: Question) -> Reads {
         let mut reads = Reads::new(1);
         let (since, applied) = (Time::ZERO, 1);
@@ -416,19 +424,19 @@ mod tests {
     }
 
     #[test]
-    fn another_leader_is_asked_what_the_last_one_was() {
+    fn leader_change_requeues_follower_round() {
         let mut reads = asked(Question::Leader(5));
         reads.leader_changed();
         assert!(reads.round.is_none());
         assert_eq!(reads.waiting.len(), 3);
-        // A quorum's answer to this member is as good as before.
+        // The leader's own round with a quorum remains valid.
         let mut reads = asked(Question::Quorum(ReadTicket(5)));
         reads.leader_changed();
         assert!(reads.round.is_some());
     }
 
     #[test]
-    fn what_raft_has_dropped_is_asked_again() {
+    fn round_dropped_by_raft_is_requeued() {
         let mut reads = asked(Question::Quorum(ReadTicket(5)));
         reads.dropped(&[ReadTicket(4)]);
         assert!(reads.round.is_some());
@@ -438,14 +446,14 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_leader_answers_goes_back_when_it_leads_no_more() {
+    fn take_for_leader_removes_only_leader_requests() {
         let mut reads = asked(Question::Quorum(ReadTicket(5)));
         let confirmed = vec![query(3), WaitingRead::Member { from: MemberId(3), attempt: 8 }];
         reads.confirmed.push_back((9, confirmed));
         let for_leader = reads.take_for_leader();
         let attempts = for_leader.iter().map(|read| match read {
             WaitingRead::Member { attempt, .. } => *attempt,
-            other => panic!("{other:?} is answered here"),
+            other => panic!("{other:?} does not need a leader"),
         });
         assert_eq!(attempts.collect::<Vec<_>>(), [7, 8]);
         assert_eq!((reads.waiting.len(), reads.confirmed[0].1.len()), (2, 1));

@@ -1,5 +1,5 @@
-//! Members of different releases: what a leader writes so that all can read it, and what becomes of a member that the
-//! others have left behind. How the cluster's version comes about stands in `state::release`.
+//! Mixed-release clusters: chooses an entry format that all members can read, and stops a member whose
+//! release is too old. See `state::release` for how the cluster version is determined.
 
 use super::Engine;
 use crate::command::{Command, DowngradeStep};
@@ -10,10 +10,11 @@ use crate::release::{Release, TooNew};
 use crate::state::State;
 
 impl Recovered {
-    /// Whether a member can go on from here with this release. To be asked of whatever a disk held.
+    /// Checks that a member can start from this data with this release. Call it for all data recovered from
+    /// disk.
     ///
     /// # Errors
-    /// A later release wrote it.
+    /// A later release wrote the data.
     pub fn check_release(&self, member: MemberId, this: Release) -> Result<(), TooNew> {
         self.state.check_version(member, this)?;
         check_entries(&self.log.entries, this)
@@ -29,14 +30,15 @@ pub(super) fn check_entries(entries: &[LogEntry], this: Release) -> Result<(), T
 }
 
 impl Engine {
-    /// In what format entries are written, so that all members can read them. A new leader knows of every downgrade that
-    /// another release may already take part in: its second step is in the log, and what comes with that into a log, in one
-    /// write, says that the first is committed.
+    /// The entry format that all members can read. A new leader has seen every downgrade that an older
+    /// release may already rely on: the second step is in its log, and was persisted in the same write as a
+    /// commit index that covers the first step.
     pub(super) fn entry_format(&self) -> u8 {
         self.state.oldest_reader().format()
     }
 
-    /// The second step of a downgrade, a leader's: from here on it writes nothing that the older release cannot read.
+    /// Proposes the second step of a downgrade. From here on, the leader writes only formats that the older
+    /// release can read.
     pub(super) fn lower_version(&mut self) {
         let Some(to) = self.state.downgrade().filter(|to| *to < self.state.cluster_version()) else { return };
         if self.leadership.committed_in_term && self.now >= self.backoff.version {
@@ -50,7 +52,8 @@ impl Engine {
         state.check_version(self.config.member, self.config.release)
     }
 
-    /// The others have come to a release beyond this one: what they write next cannot be read here.
+    /// Detects a cluster version above this member's release, whose future entries this member could not
+    /// read.
     pub(super) fn note_newer_cluster(&mut self) {
         self.effects.too_new = self.state.check_version(self.config.member, self.config.release).err();
     }
@@ -67,7 +70,7 @@ mod tests {
     use crate::time::Time;
 
     #[test]
-    fn an_entry_of_a_later_format_is_refused() {
+    fn entry_with_newer_format_is_rejected() {
         let entry = |index, format: u8| LogEntry {
             term: 1,
             index,
@@ -80,9 +83,9 @@ mod tests {
         assert_eq!(refused, Err(TooNew::Entry { index: 5, found, this: Release::THIS }));
     }
 
-    /// At a start, and where another member sends it.
+    /// Covers both a recovered state and one received from another member.
     #[test]
-    fn a_state_of_a_later_release_is_refused() {
+    fn state_from_newer_release_is_rejected() {
         let me = MemberId(1);
         let later = Release { minor: Release::THIS.minor + 1, ..Release::THIS };
         let cluster = InitialCluster::new("token", [vec!["http://a".to_owned()]]);

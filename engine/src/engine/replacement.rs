@@ -8,7 +8,7 @@ use crate::membership::{ChangeRules, MembershipChange};
 use crate::replacement::Replacement;
 use crate::state::State;
 
-/// The new member takes an existing place, so `--max-learners` does not apply.
+/// The new member takes an existing slot, so `--max-learners` does not apply.
 const RULES: ChangeRules = ChangeRules { is_strict: true, learners_max: u32::MAX };
 
 /// The member whose replacement this change begins.
@@ -18,7 +18,7 @@ pub(super) fn replaced_by(state: &State, change: &MembershipChange) -> Option<Me
 }
 
 impl Engine {
-    /// The rules of a client's change.
+    /// Checks a client's membership change, and returns the rules to apply it with.
     pub(super) fn admit_change(&self, change: &MembershipChange) -> Result<ChangeRules, Rejection> {
         match replaced_by(&self.state, change) {
             Some(_) if self.cluster.leader_supports_replacement(&self.raft) => Ok(RULES),

@@ -1,4 +1,5 @@
-//! What becomes of a client's request: refused (`admission`), answered at once, read or proposed.
+//! Dispatches client requests. Each is rejected (`admission`), served immediately, queued as a read or
+//! proposed.
 
 use super::pending::WaitsFor;
 use super::reads::WaitingRead;
@@ -24,7 +25,7 @@ impl Engine {
             self.config.member,
             self.config.boot
         );
-        // Its log may never get the alarm, so an isolated member reports it by itself.
+        // An isolated member's log may never get the alarm, so the member reports it locally.
         if let (true, Request::Alarm(AlarmRequest::List(kind))) = (self.is_isolated(), &request) {
             return self.push_reply(id, self.alarm_list(&caller, *kind));
         }
@@ -53,7 +54,7 @@ impl Engine {
         }
     }
 
-    /// One that is answered once it is confirmed or applied.
+    /// Handles a request that must wait for a read index or for apply.
     fn on_waiting_request(&mut self, id: RequestId, caller: Caller, request: Request) {
         match request {
             Request::Range(range) => self.read(id, caller, WaitingRead::Query(id, ReadQuery::Range(range))),
@@ -110,12 +111,12 @@ impl Engine {
         }
     }
 
-    /// From now on this request's client waits, for as long as a request may take.
+    /// Registers a pending request with the request timeout.
     pub(super) fn wait_for(&mut self, id: RequestId, what: WaitsFor) {
         self.pending.add(id, self.now, self.now.plus_ms(self.config.request_timeout_ms), what);
     }
 
-    /// A read of the state as it is here.
+    /// Authorizes and serves a serializable read from the local state.
     fn read_now(&mut self, id: RequestId, caller: &Caller, query: ReadQuery) {
         if let Err(refusal) = queries::authorize_read(&self.state, caller, &query) {
             return self.push_reply(id, Err(refusal));
@@ -123,13 +124,13 @@ impl Engine {
         self.hand_out(id, query);
     }
 
-    /// A view of the state as it is here, to whoever may read it.
+    /// Emits an authorized read, with a view of the local state, for the server to evaluate.
     pub(super) fn hand_out(&mut self, id: RequestId, query: ReadQuery) {
         let read = Read { id, view: self.state.mvcc.view(), query, term: self.raft.term() };
         self.effects.reads.push(read);
     }
 
-    /// A read that must see all that was acknowledged before it.
+    /// Queues a linearizable read, which must observe all previously acknowledged writes.
     pub(super) fn read(&mut self, id: RequestId, caller: Caller, waiting: WaitingRead) {
         self.wait_for(id, WaitsFor::Read(caller));
         self.reads.push(waiting);

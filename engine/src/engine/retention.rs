@@ -4,11 +4,12 @@ use super::Engine;
 use crate::interface::{Job, Retention};
 use std::collections::VecDeque;
 
-/// The WAL that is retained is bounded by the size of the state, which a snapshot would cost, within this range.
+/// The retained WAL is limited to the size of the state, which is the cost of a snapshot, clamped to this
+/// range.
 const RETAINED_BYTES_MIN: u64 = 256 * 1024 * 1024;
 const RETAINED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
-/// `--snapshot-catchup-entries`. It counts commands, because an entry of etcd's holds one.
+/// `--snapshot-catchup-entries`. It counts commands, because an etcd entry holds exactly one.
 #[derive(Debug)]
 pub(super) struct CatchUpLimit {
     commands_max: u64,
@@ -26,7 +27,8 @@ impl CatchUpLimit {
     fn push(&mut self, commands: u64) -> u64 {
         self.entries.push_back(commands.max(1));
         self.commands += commands.max(1);
-        // The entry that crosses the limit stays, so that a follower that lacks one large batch needs no snapshot.
+        // The entry that crosses the limit stays, so that a follower that lacks one large batch needs no
+        // snapshot.
         while let Some(oldest) =
             self.entries.pop_front_if(|oldest| self.commands - *oldest >= self.commands_max)
         {
@@ -39,7 +41,7 @@ impl CatchUpLimit {
 
 impl Engine {
     pub(super) fn update_retention(&mut self) {
-        // The value outlasts this leadership.
+        // Store the value, so that it remains in effect after this member loses leadership.
         if self.raft.is_leader() {
             self.raft.set_needed_after(self.raft.needed_after());
         }

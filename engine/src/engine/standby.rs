@@ -1,16 +1,19 @@
 //! Holds the leases of a restored cluster until applications use them.
 //!
-//! During a migration the holders of those leases still renew them at the source. If one expired here, its keys would be
-//! deleted in a revision that the source does not have, and the clusters could never become equal. A lease only promises to
-//! last at least its TTL, so holding it is safe.
+//! During a migration the holders of those leases still renew them at the source. If one expired here, its
+//! keys would be deleted in a revision that the source does not have, and the clusters could never become
+//! equal. A lease only promises to last at least its TTL, so holding it is safe.
 //!
-//! An authorized request of an application *releases* the leases that it names or whose keys it reads. One that writes ends the
-//! standby, so no lease that an application grants is ever held. A released lease expires normally.
+//! An authorized request of an application *releases* the leases that it names or whose keys it reads. One
+//! that writes ends the standby, so no lease that an application grants is ever held. A released lease
+//! expires normally.
 //!
-//! This state only grows towards "ended", so members merge it instead of replicating it. A member on standby sends its state to
-//! the others when it changes and each election timeout. A member that is not on standby answers that it has ended.
+//! This state only moves towards "ended", so members merge it instead of replicating it. A member on standby
+//! sends its state to the others when it changes, and once per election timeout. A member that is not on
+//! standby responds that the standby has ended.
 //!
-//! A shadow is a standby that no application can release or end. It holds all leases until its gate opens (`crate::gate`).
+//! A shadow is a standby that no application can release or end. It holds all leases until its gate opens
+//! (`crate::gate`).
 
 use super::Engine;
 use crate::cluster::Role;
@@ -27,7 +30,7 @@ use std::collections::BTreeSet;
 const DURATION_MAX_MS: u64 = 30 * 60_000;
 /// Releasing more leases than this ends the standby, which bounds its messages.
 const RELEASED_MAX: usize = 256;
-/// The leases of a larger range are found through the leases instead of the keys.
+/// For a range with more records than this, the leases are scanned instead of the keys.
 const SCANNED_RECORDS_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -85,7 +88,8 @@ impl Engine {
         self.on_input(input);
     }
 
-    /// Call it after each entry. A new phase restarts all deadlines, also those of expiries that the gate has rejected.
+    /// Call it after each entry. A new phase restarts all deadlines, also those of expiries that the gate has
+    /// rejected.
     pub(super) fn note_phase(&mut self) {
         let phase = self.state.gate.phase;
         if std::mem::replace(&mut self.phase, phase) != phase && self.leadership.committed_in_term {
@@ -93,7 +97,8 @@ impl Engine {
         }
     }
 
-    /// Releases the leases that an application's request or watcher uses. Call it before the input is handled.
+    /// Releases the leases that an application's request or watcher uses. Call it before the input is
+    /// handled.
     fn note_application(&mut self, input: &Input) {
         if self.standby.is_none() {
             return;

@@ -1,8 +1,9 @@
 //! Applies the start of a long WAL to the snapshot's state before the engine exists.
 //!
-//! The first pass over the WAL (`LogReplay::bounded`) verifies it and keeps only its newest entries. The entries between
-//! the snapshot and those are read in a second pass and applied one at a time, so a restart needs memory for the state
-//! and a bounded tail, however long the log is. The engine then starts as if it had a snapshot at the last applied entry.
+//! The first pass over the WAL (`LogReplay::bounded`) verifies it and keeps only its newest entries. The
+//! entries between the snapshot and those are read in a second pass and applied one at a time, so a restart
+//! needs memory for the state and a bounded tail, however long the log is. The engine then starts as if it
+//! had a snapshot at the last applied entry.
 
 use super::Recovered;
 use super::checkpoints::Checkpoints;
@@ -47,8 +48,8 @@ pub struct StateReplay {
     checkpoints: Checkpoints,
 }
 
-/// What the engine needs besides `Recovered` when the state is ahead of the snapshot on disk: that snapshot's position
-/// and size, the amount of log since, and the terms of the WAL's entries.
+/// The data that the engine needs in addition to `Recovered` when the state is ahead of the snapshot on disk:
+/// that snapshot's position and size, the amount of log since, and the terms of the WAL's entries.
 #[derive(Debug)]
 pub struct Replayed(pub(super) Checkpoints, pub(super) Terms);
 
@@ -102,7 +103,8 @@ impl StateReplay {
         if entry.index > self.target_index() || entry.index != self.applied_index() + 1 {
             return false;
         }
-        // Index and term identify an entry (Raft's log matching property). Any other was replaced by a later record.
+        // Index and term identify an entry (Raft's log matching property). Any other was replaced by a later
+        // record.
         let is_replaced = self.dropped.terms.at(entry.index) != Some(entry.term);
         probe!("streamed_replay_skipped_replaced_entry", is_replaced);
         !is_replaced
@@ -131,7 +133,8 @@ impl StateReplay {
     /// The arguments of `Engine::recover_replayed`.
     ///
     /// # Errors
-    /// The second pass did not find all entries, or this release cannot read an entry that remains to be applied.
+    /// The second pass did not find all entries, or this release cannot read an entry that remains to be
+    /// applied.
     pub fn finish(self) -> Result<(Recovered, Replayed), StateReplayError> {
         let (last, target) = (self.applied_index(), self.target_index());
         if last < target {
@@ -143,8 +146,8 @@ impl StateReplay {
     }
 }
 
-/// Applies an entry while no engine runs, and returns the number of its commands. Their outcomes are discarded: no
-/// client, watcher or token outlives a restart.
+/// Applies an entry while no engine runs, and returns the number of its commands. Their outcomes are
+/// discarded: no client, watcher or token outlives a restart.
 #[doc(hidden)]
 pub fn apply_offline(state: &mut State, entry: &LogEntry) -> Result<u64, DecodeError> {
     let decoded = if entry.data.is_empty() { Ok(Vec::new()) } else { decode_entry(entry.data.clone()) };

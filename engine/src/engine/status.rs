@@ -1,57 +1,58 @@
-//! Where a member stands.
+//! A member's status.
 
 use super::Engine;
 use crate::ids::MemberId;
 use crate::release::Release;
 use crate::request::Alarm;
 
-/// Where a member stands: a plain copy, for `Maintenance.Status`, logs and metrics.
+/// A copy of a member's status, for `Maintenance.Status`, logs and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// It knows a leader, and the cluster knows its name and URLs. What it missed while it was down may still be on its way.
+    /// The member has a leader, and has published its name and URLs. It may still be catching up after
+    /// downtime.
     pub is_ready: bool,
-    /// This member leads.
+    /// Whether this member is the leader.
     pub is_leader: bool,
-    /// The leader as this member knows it.
+    /// The current leader, if known.
     pub leader: Option<MemberId>,
     /// Raft's term.
     pub term: u64,
     /// Last index of the log.
     pub last_index: u64,
-    /// Committed, as this member knows it.
+    /// This member's commit index.
     pub committed: u64,
-    /// Applied to the state.
+    /// The applied index.
     pub applied: u64,
     /// The store's main revision.
     pub revision: i64,
     /// The oldest readable revision.
     pub compacted_revision: i64,
-    /// What the state occupies, history included, in bytes.
+    /// The size of the state in bytes, including history.
     pub state_bytes: u64,
-    /// What compactions have made forgotten and this member has not given back yet, in bytes; not in `state_bytes`.
+    /// The size in bytes of compacted data that this member has not freed yet. Not included in `state_bytes`.
     pub forgotten_bytes: u64,
-    /// What of the state the newest versions occupy, in bytes.
+    /// The part of `state_bytes` that the newest versions occupy.
     pub live_bytes: u64,
     /// `--quota-backend-bytes`.
     pub quota_bytes: u64,
     /// Raised alarms.
     pub alarms: Vec<Alarm>,
-    /// This member only listens.
+    /// Whether this member is a learner.
     pub is_learner: bool,
-    /// The oldest release among the members; `Release::FIRST` until each has said its own.
+    /// The oldest release among the members; `Release::FIRST` until each has published its release.
     pub cluster_version: Release,
-    /// The oldest release that can start from what this member's disk holds.
+    /// The oldest release that can start from this member's data directory.
     pub storage_version: Release,
-    /// The release that the cluster is going back to.
+    /// The target of a pending downgrade.
     pub downgrade: Option<Release>,
-    /// Callers are held to what they were granted.
+    /// Whether authentication is enabled.
     pub auth_enabled: bool,
-    /// Counts the changes of users, roles and permissions.
+    /// Incremented by each change to users, roles or permissions.
     pub auth_revision: u64,
 }
 
 impl Engine {
-    /// Where the member stands.
+    /// Returns the member's current status.
     pub fn status(&self) -> Status {
         let me = self.state.members().get(&self.config.member);
         let leader = self.raft.leader();

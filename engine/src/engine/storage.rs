@@ -53,7 +53,8 @@ impl Engine {
     }
 
     pub(super) fn on_checkpoint_written(&mut self, index: u64) {
-        // The WAL before the checkpoint will be removed, so a buffer that is still sealed would exist only in memory.
+        // The WAL before the checkpoint will be removed, so a buffer that is still sealed would exist only in
+        // memory.
         assert!(!self.state.values().has_sealed_buffers(), "checkpoint {index} was written before its flush");
         self.checkpoints.written(index);
         self.note_disk_pressure();
@@ -89,13 +90,15 @@ impl Engine {
         self.state.values().buffered_bytes() > BUFFERS_MAX * self.limits.buffer_bytes
     }
 
-    /// Whether a full write buffer has found no room on disk. More would have to be flushed before any space is freed.
+    /// Whether a full write buffer could not be flushed for lack of disk space. Further writes would have to
+    /// be flushed before any space is freed.
     pub(super) fn is_flush_blocked(&self) -> bool {
         self.checkpoints.has_failed() && self.state.values().buffered_bytes() >= self.limits.buffer_bytes
     }
 
-    /// Whether a follower must stop taking entries. Its limit is higher than the leader's, so that the leader normally slows
-    /// down first. On a full disk it goes on while there is memory, because later entries may free space.
+    /// Whether a follower must stop accepting entries. Its limit is higher than the leader's, so that the
+    /// leader normally slows down first. With a full disk it continues while there is memory, because later
+    /// entries may free space.
     pub(super) fn are_buffers_overfull(&self) -> bool {
         let buffered_bytes = self.state.values().buffered_bytes();
         let lacks_memory = || buffered_bytes > self.limits.unflushed_bytes_max(used_index_bytes(&self.state));

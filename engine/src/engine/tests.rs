@@ -1,8 +1,9 @@
-//! Golden scripts: a small cluster of whole members, whose network, disks, clients and clock do what the script says.
+//! Golden script tests. A script controls the network, disks, clients and clock of a small cluster of
+//! complete members.
 //!
-//! Time stands still except in `go`. A request is stepped and its effects are taken at once (`gather` puts that off);
-//! messages and writes then wait until `deliver`, `persist`, `run` or `go`. Members agree on the state hash at every
-//! applied index, always: the cluster panics otherwise.
+//! Time advances only in `go`. A request is stepped and its effects are taken immediately, unless `gather`
+//! defers this. Messages and writes then wait for `deliver`, `persist`, `run` or `go`. The cluster panics if
+//! members ever disagree on the state hash at an applied index.
 
 mod chances;
 mod cluster;

@@ -9,7 +9,7 @@ use crate::membership::MemberAttributes;
 use crate::request::RequestError;
 use crate::time::Time;
 
-/// The longest sleep of a member at rest. Periodic work that has no deadline of its own runs this often.
+/// The longest sleep of an idle member. Periodic work that has no deadline of its own runs this often.
 const RESTING_MS: u64 = 1000;
 
 impl Engine {
@@ -113,7 +113,8 @@ impl Engine {
         others.into_iter().flatten().fold(tick, Time::min).max(self.now)
     }
 
-    /// Whether this is a cluster's only member, with no write in progress. Its ticks would then send nothing and detect nothing.
+    /// Whether this is a cluster's only member, with no write in progress. Its ticks would then send nothing
+    /// and detect nothing.
     fn is_at_rest(&self) -> bool {
         self.state.members().len() == 1
             && self.leadership.committed_in_term
@@ -150,7 +151,7 @@ impl Engine {
             && me.client_urls == self.config.client_urls
             && me.incarnation == Some(self.config.incarnation)
             && me.release == Some(self.config.release);
-        // Publishing the same attributes again is an entry that changes nothing.
+        // Publishing the same attributes again creates a no-op entry.
         let is_needed = !is_known || self.needs_entry_for_checkpoint();
         if !is_needed || self.raft.leader().is_none() || self.now < self.backoff.attributes {
             return;

@@ -1,7 +1,8 @@
 //! Limits the stored values that this member's pending writes copy or compare.
 //!
-//! Such a write is small in the log, so the other limits miss it, and every member would run out of memory applying many
-//! of them, again at each start. Those that do not fit wait here, before they get a number.
+//! Such a write is small in the log, so the other limits do not catch it. Every member would run out of
+//! memory applying many of them, and would do so again at each restart. Writes that exceed the limit wait
+//! here, before they get a command number.
 
 use super::Engine;
 use super::pending::WaitsFor;
@@ -11,16 +12,16 @@ use crate::request::{Caller, RequestError};
 use crate::storage::used_index_bytes;
 use std::collections::VecDeque;
 
-/// A request takes this much memory anyway.
+/// Smaller reads are not counted, because a request takes this much memory anyway.
 pub(super) const COUNTED_BYTES_MIN: u64 = 4096;
-/// More would only wait in the log, where it delays all other writes.
+/// The maximum total for queued commands. More would only wait in the log and delay all other writes.
 const SHARED_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// A value is read, provided, copied and buffered.
+/// The copies of a value in memory: it is read, provided, copied and buffered.
 const COPIES: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct ValueReads {
-    /// With the bytes that each reads.
+    /// The waiting commands, each with the number of bytes that it reads.
     deferred: VecDeque<(RequestId, Caller, Command, u64)>,
     /// The numbers of the commands that were queued, with their bytes, and the sum of those.
     queued: VecDeque<(u64, u64)>,
@@ -48,7 +49,8 @@ impl Engine {
         self.limits.queue_bytes.min(SHARED_BYTES_MAX).max(2 * self.config.request_bytes_max as u64)
     }
 
-    /// Queues the deferred commands that fit, and returns whether there were any. A larger one runs alone.
+    /// Queues the deferred commands that fit, and returns whether there were any. A command that exceeds the
+    /// limit runs alone.
     pub(super) fn resume_value_reads(&mut self) -> bool {
         let ValueReads { queued, queued_bytes, .. } = &mut self.value_reads;
         while let Some((_, bytes)) =

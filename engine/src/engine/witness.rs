@@ -1,7 +1,9 @@
-//! What a witness knows of the cluster, and the membership rules of a cluster that has one. `raft::driver::witness` has the log.
+//! A witness's view of the cluster, and the membership rules of a cluster with a witness.
+//! `raft::driver::witness` handles its log.
 //!
-//! A witness's entries are empty, so it cannot apply membership changes. Instead, the leader sends it the *roster*: a snapshot
-//! that has only the members. A stale roster is safe, because a witness never counts votes.
+//! A witness's entries are empty, so it cannot apply membership changes. Instead, the leader sends it the
+//! *roster*: a snapshot that has only the members. A stale roster is safe, because a witness never counts
+//! votes.
 
 use super::Engine;
 use crate::cluster::Rejection;
@@ -21,7 +23,7 @@ const LOG_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    /// On a leader: what it last sent, and when it repeats that.
+    /// On a leader: the last roster sent, and when to resend it.
     sent: (BTreeMap<MemberId, Member>, Time),
     /// On a witness: the leader's applied index in the newest roster.
     index: u64,
@@ -75,8 +77,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether this member may propose or forward the change. A cluster has one witness, and a leader of an earlier release
-    /// would send it everything.
+    /// Whether this member may propose or forward the change. A cluster has at most one witness, and a leader
+    /// of an earlier release would send it all data.
     pub(super) fn admit_witness(&self, change: &MembershipChange) -> Result<(), Rejection> {
         if !matches!(change, MembershipChange::Add { id, .. } if id.is_witness()) {
             return Ok(());
@@ -87,7 +89,8 @@ impl Engine {
         self.cluster.all_support_witness(&self.raft).then_some(()).ok_or(Rejection::WitnessUnsupported)
     }
 
-    /// A member that the witness will not vote for has missed writes. Without a leader, nothing else tells it so.
+    /// Marks this member as stale if the witness refuses its vote, which means that it has missed writes.
+    /// Without a leader, there is no other way to detect this.
     pub(super) fn note_witness_vote(&mut self, response: &RaftMessage) {
         let is_for_the_log = match response.kind {
             RaftMessageKind::PreVoteResponse => response.term <= self.raft.term(),
@@ -101,7 +104,8 @@ impl Engine {
         }
     }
 
-    /// I25: a new leader may find its own removal in the log. If it committed entries with the witness, they would leave with it.
+    /// I25: a new leader may find its own removal in the log. It must not commit entries with the witness
+    /// then, because their only copy would leave with it.
     pub(super) fn note_own_removal(&mut self) {
         let removal = MembershipChange::Remove(self.config.member);
         let is_leaving = || {
@@ -112,7 +116,8 @@ impl Engine {
                 |proposal| matches!(proposal.command, Command::Membership(change, _) if change == removal),
             )
         };
-        // It proposes no such entry itself, so there is none once it has applied an entry of its own term.
+        // The leader never proposes such an entry itself, so none remains once it has applied an entry of its
+        // own term.
         let is_new_leader = self.raft.is_leader() && !self.leadership.committed_in_term;
         self.raft.suspend_witness(is_new_leader && self.cluster.peers.has_witness() && is_leaving());
     }

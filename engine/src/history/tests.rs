@@ -2,7 +2,7 @@ use super::*;
 use crate::cow_tree::random::Random;
 use crate::raft::EntryKind;
 
-/// The term and the leader of each entry after the first. Leader 0 is of a release that writes no IDs.
+/// The term and the leader of each entry after the first. Leader 0 runs a release that writes no IDs.
 type Log = Vec<(u64, u64)>;
 
 fn history_of(log: &Log) -> History {
@@ -11,7 +11,7 @@ fn history_of(log: &Log) -> History {
     history
 }
 
-/// Leaders of different logs often get the same term.
+/// Appends random epochs, such that leaders of different logs often get the same term.
 fn extend(log: &mut Log, random: &mut Random, has_old_leaders: bool) {
     for _ in 0..random.below(4) {
         let term = log.last().map_or(1, |(term, _)| *term) + 1 + random.below(2);
@@ -36,7 +36,7 @@ fn first_difference([one, other]: &[Log; 2]) -> Option<u64> {
 }
 
 #[test]
-fn histories_compare_as_their_logs_do() {
+fn history_comparison_matches_log_comparison() {
     let mut seen = [0; 3];
     for seed in 1..2000 {
         let logs = two_logs(seed, false);
@@ -54,7 +54,7 @@ fn histories_compare_as_their_logs_do() {
 }
 
 #[test]
-fn partial_knowledge_gives_no_wrong_answer() {
+fn partial_histories_never_compare_incorrectly() {
     for seed in 1..2000 {
         let logs = two_logs(seed, true);
         let [one, mut other] = logs.each_ref().map(history_of);
@@ -70,7 +70,7 @@ fn partial_knowledge_gives_no_wrong_answer() {
 }
 
 #[test]
-fn a_history_keeps_its_newest_epochs() {
+fn history_keeps_newest_epochs() {
     let log = Log::from_iter((2..2000).map(|term| (term, term)));
     let whole = history_of(&log);
     assert!(whole.is_full() && whole.encode().len() <= 24 * 1024 + 8);
@@ -87,7 +87,7 @@ fn restores_are_equal_only_if_their_states_are() {
 }
 
 #[test]
-fn a_recovery_leaves_behind_only_the_members_from_before_it() {
+fn recovery_supersedes_only_earlier_histories() {
     let mut recovered = history_of(&vec![(2, 5)]);
     recovered.recover_at((1000, 3), 7);
     recovered.push(4, EpochId::from_number(6));
@@ -99,7 +99,7 @@ fn a_recovery_leaves_behind_only_the_members_from_before_it() {
 }
 
 #[test]
-fn an_entry_carries_its_id() {
+fn epoch_id_is_read_from_first_entry() {
     let id = EpochId::derive(1, 2);
     let entry = |index, term, data| LogEntry { term, index, kind: EntryKind::Commands, data };
     let entries = [entry(2, 2, id.to_entry()), entry(3, 3, Bytes::new()), entry(5, 4, id.to_entry())];

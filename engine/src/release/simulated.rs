@@ -1,5 +1,6 @@
-//! A made-up next release with its own format, so that the simulator can upgrade and downgrade a cluster. Its entries end
-//! with an extra byte and its snapshot header has an extra field. Outside a simulation it does not exist.
+//! A fictitious next release with its own format, so that the simulator can upgrade and downgrade a cluster.
+//! Its entries end with an extra byte, and its snapshot header has an extra field. It exists only in
+//! simulations.
 
 use super::{FORMAT_MAX, Release};
 use crate::simulation;

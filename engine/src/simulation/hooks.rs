@@ -1,4 +1,5 @@
-//! The state behind `probe!` and `tunable!`. It is thread-local because each simulated run has its own thread.
+//! The state behind `probe!` and `tunable!`. It is thread-local because each simulated run has its own
+//! thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ pub enum Tunable {
     TreeLeafItems,
     /// Children of an inner node of a copy-on-write tree.
     TreeInnerChildren,
-    /// One block of packed keys.
+    /// The size of a block of packed keys.
     PackedBlockBytes,
     /// Entries between two comparisons of state hashes.
     HashIntervalEntries,
@@ -18,11 +19,12 @@ pub enum Tunable {
     CommandLeases,
     /// Leases in one chunk of the lease table.
     ChunkLeases,
-    /// Commands in one forwarded frame.
+    /// The size of the commands in one forwarded frame.
     ForwardBytes,
-    /// One section of a snapshot.
+    /// The size of a snapshot section.
     SnapshotSectionBytes,
-    /// Log since the last snapshot that makes the next one due, regardless of the number of commands.
+    /// The amount of log since the last snapshot that triggers the next one, regardless of the number of
+    /// commands.
     CheckpointLogBytes,
     /// Versions that a backup scans per step.
     BackupStepVersions,
@@ -30,15 +32,15 @@ pub enum Tunable {
     BackupStepLeases,
     /// Versions that one pass in revision or address order collects.
     RevisionPassVersions,
-    /// One message of a backup stream.
+    /// The size of a message in a backup stream.
     BackupMessageBytes,
     /// The fragment size of watch responses, which also bounds a stream's buffer.
     WatchFragmentBytes,
-    /// What a client reads before the engine hears of it. Must be below `WatchFragmentBytes`.
+    /// The bytes that a client reads before the engine is notified. Must be below `WatchFragmentBytes`.
     WatchDrainedBytes,
     /// Changes in one batch for watchers.
     WatchWindowRecords,
-    /// Keys and values in one batch for watchers.
+    /// The size of the keys and values in one batch for watchers.
     WatchWindowBytes,
     /// Batches of history that lagging watchers read per turn.
     WatchCatchUpSlices,
@@ -46,11 +48,11 @@ pub enum Tunable {
     WatchSliceChanges,
     /// The largest value that a paged store keeps in its index.
     InlineValueBytes,
-    /// The write buffer, and a value file.
+    /// The size of the write buffer, and of a value file.
     WriteBufferBytes,
-    /// The value cache.
+    /// The size of the value cache.
     ValueCacheBytes,
-    /// What is written to a value file or an index run at once.
+    /// The bytes written to a value file or an index run at once.
     StorageChunkBytes,
     /// Small files that are tolerated before they are merged.
     SmallFilesMax,
@@ -60,27 +62,28 @@ pub enum Tunable {
     SmallReadKeys,
     /// The largest response that is loaded before it is sent.
     RangeFoundBytes,
-    /// One piece of a streamed response.
+    /// The size of one piece of a streamed response.
     RangePieceBytes,
     /// The keys that are scanned for one such piece.
     RangePieceKeys,
-    /// The costliest compares that the leader leaves to apply.
+    /// The maximum cost of compares that the leader leaves to apply.
     AppliedCompareLooks,
-    /// One slice of the compares that the leader evaluates.
+    /// The cost of one slice of the compares that the leader evaluates.
     CompareSliceLooks,
     /// Changes that one turn applies.
     ApplySliceKeys,
     /// How long each slice of a staged entry takes. The shipped value is 0.
     ApplySliceMs,
-    /// The unapplied log at which a member stops taking entries.
+    /// The size of the unapplied log at which a member stops accepting entries.
     BacklogBytes,
-    /// One read of the WAL for a follower.
+    /// The size of one WAL read for a follower.
     LogReadBytes,
     /// The WAL that is retained for members that are behind.
     RetainedWalBytes,
     /// How long all members must have room before a NOSPACE alarm clears itself.
     AlarmClearMs,
-    /// The highest revision of a compaction on pressure. The checkers must have seen the history that it removes.
+    /// The highest revision of a compaction on pressure. The checkers must have seen the history that it
+    /// removes.
     CompactedRevisionMax,
     /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
     WalPreemptionMs,

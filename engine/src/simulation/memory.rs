@@ -1,5 +1,5 @@
-//! Simulated memory corruption: one bit flips in a superseded value, which commands no longer read but readers of
-//! history do.
+//! Simulated memory corruption: one bit flips in a superseded value, which commands no longer read but
+//! readers of history do.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ thread_local! {
     static MEMBERS: RefCell<BTreeMap<u64, Memory>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Flips a bit in the member's memory as soon as it holds a superseded value. At most one per process: a second flip of
-/// the same bit would repair it.
+/// Flips a bit in the member's memory as soon as it holds a superseded value. At most one per process: a
+/// second flip of the same bit would repair it.
 pub fn damage(member: u64, at_per_million: u32) {
     crate::probe!("memory_corruption_requested_twice", is_damaged(member));
     MEMBERS.with_borrow_mut(|members| _ = members.entry(member).or_insert(Memory::Due(at_per_million)));

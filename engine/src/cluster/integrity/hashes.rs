@@ -1,10 +1,11 @@
 //! I5: compares this member's state with those of the others.
 //!
-//! Members exchange their state hashes at regular indexes, and at the last entry once the cluster is idle. A member that differs
-//! from a majority of the voters exits, and serves again only when a majority has its hash. If no hash has a majority, the leader
-//! raises the CORRUPT alarm, as in etcd.
+//! Members exchange their state hashes at regular indexes, and at the last entry once the cluster is idle. A
+//! member that differs from a majority of the voters exits, and serves again only when a majority has the
+//! same hash. If no hash has a majority, the leader raises the CORRUPT alarm, as in etcd.
 //!
-//! Members of different releases are compared too, so what the hash covers may change only with the cluster version.
+//! Members of different releases are compared too, so the inputs of the hash may change only with the cluster
+//! version.
 
 use super::{Action, Context};
 use crate::config::Config;
@@ -17,21 +18,22 @@ use crate::state::FIRST_INDEX;
 use crate::time::Time;
 use std::collections::BTreeMap;
 
-/// A hash takes about ten microseconds.
+/// The number of entries between two hashes. Computing one takes about ten microseconds.
 fn interval_entries() -> u64 {
     tunable!(HashIntervalEntries, 64)
 }
 
-/// Hashes are kept this far before and after the applied index, because members reach an entry at different times.
+/// Hashes are kept this far before and after the applied index, because members reach an entry at different
+/// times.
 fn kept_entries() -> u64 {
     64 * interval_entries()
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Hashes {
-    /// Including this member's own.
+    /// The hashes by index and member, including this member's own.
     by_index: BTreeMap<u64, BTreeMap<MemberId, u128>>,
-    /// This member's latest, and when it was computed.
+    /// This member's latest index and hash, and when it was computed.
     newest: Option<(u64, u128)>,
     newest_at: Time,
     applied_at: Time,
@@ -73,8 +75,8 @@ impl Hashes {
         }
     }
 
-    /// Sends only the newest hash, because a member that catches up computes many. It is repeated at growing intervals, because
-    /// messages get lost, especially after a start.
+    /// Sends only the newest hash, because a member that is catching up computes many. It is resent at
+    /// growing intervals, because messages can be lost, especially after a start.
     pub(super) fn send(&mut self, cx: Context<'_>, actions: &mut Vec<Action>) {
         let Some((index, hash)) = self.newest.filter(|_| self.due_at <= cx.now) else { return };
         let age_ms = if self.has_diverged { 0 } else { cx.now.ms_since(self.newest_at) };
@@ -85,7 +87,7 @@ impl Hashes {
             members.keys().filter(|id| members.contains_key(&me) && **id != me && cx.compares_with(**id))
         {
             actions.push(Action::Send(*other, hash.clone()));
-            // The others may not repeat their hashes for a long time, but they do in response to a claim.
+            // The others may not resend their hashes for a long time, but a claim prompts them to.
             if self.has_diverged {
                 actions.push(Action::Send(*other, PeerBody::claim(&cx.claim(Standing::Member), false)));
             }
@@ -115,13 +117,13 @@ impl Hashes {
         if cx.now.ms_since(self.newest_at) >= cx.config.election_timeout_ms {
             actions.push(Action::Send(from, PeerBody::StateHash { index, hash: own }));
         }
-        // An isolated member differs anyway, and the majority need not be right.
+        // An isolated member is expected to differ, and the majority is not necessarily right.
         if !is_isolated {
             self.compare(cx, index, actions);
         }
     }
 
-    /// The earlier hashes are of a state that no longer exists.
+    /// Discards the hashes up to an installed snapshot, because they describe the replaced state.
     pub(super) fn on_installed(&mut self, cx: Context<'_>) {
         self.by_index = self.by_index.split_off(&(cx.state.applied().0 + 1));
         (self.newest, self.applied_at) = (None, cx.now);
@@ -163,7 +165,7 @@ impl Hashes {
                     "its state hash at entry {index} is {hash:032x}, the local hash is {own:032x}, and neither has a majority: \
                      raising the CORRUPT alarm; see docs/disaster-recovery.md#corrupt-alarm"
                 );
-                // etcd names member 0 if it does not know whose state is wrong.
+                // etcd uses member 0 when it cannot identify the corrupt member.
                 actions.extend([Action::Log(other, reason), Action::RaiseAlarm(MemberId(0))]);
             }
             None => {}

@@ -1,5 +1,5 @@
-//! Compares a snapshot with a state whose history ends in an epoch without an ID, as during an upgrade from a release before 0.1.2.
-//! It finds most forks, but not all.
+//! Compares a snapshot with a state whose history ends in an epoch without an ID, as during an upgrade from a
+//! release before 0.1.2. It finds most forks, but not all.
 
 use crate::ids::MemberId;
 use crate::key_range::KeyRange;
@@ -7,7 +7,8 @@ use crate::mvcc::{RecordRef, Store};
 use crate::state::State;
 use bytes::Bytes;
 
-/// The comparison runs on the main loop, so it covers only the snapshot's first keys and this member's newest changes.
+/// The comparison runs on the main loop, so it covers only the snapshot's first keys and this member's newest
+/// changes.
 const COMPARED_KEYS_MAX: usize = 100_000;
 const COMPARED_CHANGES_MAX: usize = 1024;
 
@@ -25,7 +26,8 @@ fn may_continue_store(own: &Store, later: &Store) -> bool {
         let last_change = |store: &Store| store.history_from(revision).next().map(RecordRef::hash);
         return last_change(own).is_none_or(|hash| Some(hash) == last_change(later));
     }
-    // A compaction keeps the live version of each key, which says when the key was created and last changed.
+    // A compaction keeps the live version of each key, which records when the key was created and last
+    // modified.
     let agrees = |theirs: RecordRef| {
         theirs.create_revision() > revision
             || own.get(theirs.key()).is_some_and(|ours| match theirs.mod_revision() > revision {

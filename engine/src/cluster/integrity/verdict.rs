@@ -1,4 +1,5 @@
-//! What a member does when it learns the history of another. Both members reach their verdicts from the same two claims.
+//! Decides how a member reacts to another member's history. Both members derive their verdicts from the same
+//! two claims.
 
 use crate::history::Relation;
 use crate::peer_message::{Claim, Standing};
@@ -13,28 +14,31 @@ pub(super) enum Verdict {
     Isolate,
 }
 
-/// `None` if no fork is known. Otherwise its index, and what the member with the `own` claim does.
+/// Returns the index of the fork and the verdict for the member with the `own` claim, or `None` if no fork is
+/// known.
 pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
     let relation = own.history.compare(&theirs.history);
-    // A quorum that a recovery has passed over forks with its next entry, and must not acknowledge that.
+    // A quorum that a recovery has superseded forks with its next entry, and must not acknowledge that entry.
     let is_passed_over = |one: &Claim, other: &Claim| {
         let last_index = one.history.last_index();
         (relation == Relation::Prefix && one.has_quorum && other.history.was_chosen_after(last_index))
             .then_some(last_index + 1)
     };
     let index = relation.fork_index().or(is_passed_over(own, theirs)).or(is_passed_over(theirs, own))?;
-    // A directory is evidence only against a history that would accept it. Any other is rejected, and can form no quorum with it.
+    // A data directory is evidence only against a history that would accept its incarnation. Any other
+    // history rejects it, and cannot form a quorum with it.
     let is_accepted = match theirs.other {
         Standing::OtherDirectory => own.other == Standing::Member && own.has_quorum,
         _ => own.other != Standing::OtherDirectory,
     };
-    // The other side stops itself in any case, so this one need not unless it lacks writes.
+    // The other side stops in any case, so this side only has to stop if it lacks some of their writes.
     let has_no_later_writes = theirs.last_write_index < index;
     let verdict = match (own.has_quorum, theirs.has_quorum) {
         _ if !is_accepted => Verdict::Continue,
-        // The other side is from before this member was added.
+        // The other side's membership predates this member's addition.
         (_, true) if theirs.other == Standing::NeverAdded => Verdict::Continue,
-        // A history that has removed this member cannot overwrite it. Its own side may be a majority that is between two leaders.
+        // A history that has removed this member cannot overwrite it. This member's side may be a majority
+        // that is temporarily leaderless.
         (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
         (_, false) if own.history.has_left_behind(&theirs.history) => Verdict::Continue,
         (true, true) if own.history.has_left_behind(&theirs.history) && has_no_later_writes => {
@@ -52,14 +56,14 @@ mod tests {
     use super::*;
     use crate::history::{EpochId, History};
 
-    /// One entry for each leader.
+    /// Builds a history with one entry for each leader.
     fn led_by(leaders: &[u64]) -> History {
         let mut history = History::ending_at((1, 1));
         (2..).zip(leaders).for_each(|(term, id)| history.push(term, EpochId::from_number(*id)));
         history
     }
 
-    /// Each side is its history, whether it has a quorum, and how it knows the other.
+    /// Each side consists of its history, whether it has a quorum, and the other member's standing in it.
     #[track_caller]
     fn verdicts(one: (&History, bool, Standing), other: (&History, bool, Standing)) -> Option<[Verdict; 2]> {
         let [one, other] = [one, other].map(|(history, has_quorum, other)| Claim {
@@ -74,14 +78,14 @@ mod tests {
     }
 
     #[test]
-    fn lag_and_removal_are_no_forks() {
+    fn lag_and_removal_are_not_forks() {
         let (real, early) = (&led_by(&[1, 2]), &led_by(&[1]));
         assert_eq!(verdicts((real, true, Member), (early, true, Member)), None);
         assert_eq!(verdicts((real, true, Removed), (early, true, Member)), None);
     }
 
     #[test]
-    fn stale_copies_stop_unless_the_other_side_has_outgrown_them() {
+    fn stale_copy_stops_both_sides_unless_peer_was_added_later() {
         let (real, stale) = (&led_by(&[1, 2]), &led_by(&[1, 3]));
         assert_eq!(verdicts((stale, true, Member), (real, false, Member)), Some([Alarm, Isolate]));
         assert_eq!(verdicts((stale, false, Member), (real, false, Member)), Some([Alarm, Alarm]));
@@ -90,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_directory_that_would_be_accepted_raises_the_alarm() {
+    fn only_accepted_directory_raises_alarm() {
         let (real, other) = (&led_by(&[1, 2]), &led_by(&[4]));
         let empty_majority = (other, true, Member);
         assert_eq!(verdicts(empty_majority, (real, false, OtherDirectory)), Some([Alarm, Continue]));
@@ -100,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_choice_stands_unless_the_other_side_has_a_quorum() {
+    fn recovery_continues_unless_other_side_has_quorum() {
         let (real, early) = (&led_by(&[1, 2]), &led_by(&[1]));
         let [restored, other] = &[1, 2].map(|state| History::restored_at((2, 1), state));
         assert_eq!(verdicts((restored, true, Member), (other, false, Member)), Some([Continue, Isolate]));

@@ -27,14 +27,14 @@ fn without(member: u64, mut cluster: InitialCluster) -> InitialCluster {
 }
 
 #[test]
-fn an_empty_member_founds_only_a_cluster_that_has_no_data_and_does_not_know_it() {
+fn empty_member_bootstraps_only_new_cluster() {
     let [new, serving, whole] =
         [["", ""], ["", "b"], ["a", "b"]].map(|[own, other]| cluster(7, [(1, own), (2, other)]));
     let (replaced, restored) = (cluster(7, [(3, ""), (2, "b")]), cluster(8, [(3, ""), (4, "b")]));
     let (found, apply) = (&Some(Start::Found(new.clone(), ME)), &Some(Start::Apply));
     let join = |cluster: &InitialCluster, id| Some(Start::Join(cluster.clone(), MemberId(id)));
     let refuse = |id| Some(Start::Refuse(Refusal::HasStarted(MemberId(id))));
-    // By default, with --strict-bootstrap, and with --auto-rejoin.
+    // The expected results are for the default flags, --strict-bootstrap and --auto-rejoin.
     for (peers, expected) in [
         ([Empty, runs(&new, false)], [found; 3]),
         ([Empty, Pending], [&None; 3]),
@@ -55,7 +55,7 @@ fn an_empty_member_founds_only_a_cluster_that_has_no_data_and_does_not_know_it()
 }
 
 #[test]
-fn a_rejoining_member_takes_its_place_in_a_restored_cluster_that_has_never_served() {
+fn rejoining_member_takes_slot_in_unused_restored_cluster() {
     let (restored, served) = (cluster(8, [(3, ""), (4, "")]), cluster(8, [(3, ""), (4, "b")]));
     let join = Some(Start::Join(restored.clone(), MemberId(3)));
     for (peers, expected) in [
@@ -74,7 +74,7 @@ fn a_rejoining_member_takes_its_place_in_a_restored_cluster_that_has_never_serve
 }
 
 #[test]
-fn a_strict_bootstrap_does_not_wait_for_a_removed_founder() {
+fn strict_bootstrap_does_not_wait_for_removed_member() {
     let (first, later) = (cluster(7, [(1, ""), (2, "")]), cluster(7, [(1, ""), (3, "c")]));
     let flags = Flags { founds: Some((first, ME)), is_strict: true, ..flags() };
     let peers = [runs(&later, true), Unreachable, Unreachable];
@@ -83,7 +83,7 @@ fn a_strict_bootstrap_does_not_wait_for_a_removed_founder() {
 }
 
 #[test]
-fn a_late_founder_applies_to_a_majority_instead_of_waiting_for_a_failed_peer() {
+fn late_initial_member_does_not_wait_for_failed_peer() {
     let mut five = cluster(7, [(1, ""), (2, "b")]);
     five.members.extend([3, 4, 5].map(MemberId).map(|id| (id, Member::new(id, Vec::new(), false))));
     let running = || runs(&five, false);
@@ -100,7 +100,7 @@ fn a_late_founder_applies_to_a_majority_instead_of_waiting_for_a_failed_peer() {
 }
 
 #[test]
-fn an_added_member_takes_its_id_only_if_no_peer_has_seen_it_start() {
+fn added_member_joins_only_if_never_started() {
     let (added, started) = (cluster(7, [(1, ""), (2, "b")]), cluster(7, [(1, "a"), (2, "b")]));
     let lagging = runs(&without(1, added.clone()), true);
     for (peers, expected) in [
@@ -114,7 +114,7 @@ fn an_added_member_takes_its_id_only_if_no_peer_has_seen_it_start() {
 }
 
 #[test]
-fn a_removed_member_returns_only_in_the_place_of_its_successor() {
+fn removed_member_rejoins_only_as_its_successor() {
     let lagging = cluster(7, [(1, "a"), (2, "b")]);
     let (replaced, removed) = (cluster(7, [(3, "a"), (2, "b")]), without(1, lagging.clone()));
     let refuse = Some(Start::Refuse(Refusal::Removed(ME)));
@@ -134,10 +134,10 @@ fn a_removed_member_returns_only_in_the_place_of_its_successor() {
 }
 
 #[test]
-fn a_recorded_defect_outranks_corruption_except_on_a_survivor() {
+fn recorded_defect_overrides_corruption_except_on_survivor() {
     use Start::{Isolate, Resume};
     let [files, state, log] = [Repair::Files, Repair::State, Repair::Log].map(Start::Repair);
-    // Intact and corrupt.
+    // The expected results are for an intact and a corrupt directory.
     for (defect, expected) in [
         (None, [&Resume, &files]),
         (Some(Defect::NeedsState), [&state, &files]),
@@ -155,7 +155,7 @@ fn a_recorded_defect_outranks_corruption_except_on_a_survivor() {
 }
 
 #[test]
-fn a_directory_is_refused_only_under_both_the_name_and_the_url_of_another_member() {
+fn directory_is_refused_only_if_name_and_url_match_another_member() {
     let members = cluster(7, [(1, "a"), (2, "b")]).members;
     let refuse = Start::Refuse(Refusal::OtherMember { owner: ME, configured: MemberId(2) });
     for (name, url, expected) in [

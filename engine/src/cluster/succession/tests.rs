@@ -3,17 +3,17 @@ use crate::memory_member::{config, first_state};
 
 const NOW: Time = Time::from_ms(100_000);
 const CANDIDATE: MemberId = MemberId(2);
-/// It completes a quorum, but is too far behind to lead.
+/// This member completes a quorum, but is too far behind to lead.
 const THIRD: MemberId = MemberId(3);
 
-/// Applied to the candidate.
+/// A fault to inject into the candidate.
 type Flaw = fn(&mut Report, &mut Follower);
 
 fn ago(ms: u64) -> Time {
     Time::from_ms(NOW.as_ms() - ms)
 }
 
-/// Whether member 1 of three hands over, after it has had the cause for a time.
+/// Whether member 1 of three hands over after the cause has lasted for `for_ms`.
 fn hands_over(cause: HandoverCause, for_ms: u64, flaw: Flaw) -> bool {
     let timing = Timing::of(&config(1));
     let (mut condition, mut peers) = (Condition::new(timing), Peers::new(MemberId(1), timing));

@@ -114,7 +114,7 @@ impl History {
         self.append(vec![data], 0);
     }
 
-    /// A new leader's snapshot replaces the log. It may stand before the log's end.
+    /// A new leader's snapshot replaces the log. Its index may be below the log's last index.
     fn install(&mut self) {
         self.term += 1;
         self.uncommitted.clear();
@@ -170,7 +170,7 @@ fn outcome(mut engine: Engine) -> (u128, u64, Release, Option<u64>, Checkpoints)
 }
 
 #[test]
-fn a_streamed_replay_equals_an_unstreamed_one() {
+fn streamed_replay_matches_unstreamed_replay() {
     let (mut streamed_runs, mut downgrades) = (0, 0);
     for seed in 0..300 {
         let history = History::draw(seed);
@@ -201,7 +201,7 @@ fn a_streamed_replay_equals_an_unstreamed_one() {
 }
 
 #[test]
-fn the_newest_entries_that_fit_the_bound_are_kept() {
+fn newest_entries_within_bound_are_kept() {
     let mut history = History::new(1);
     let data = history.entry_data();
     history.append(vec![data.clone(); 5], 5);
@@ -227,7 +227,7 @@ fn data_of_a_later_release_gives_the_same_error_at_any_bound() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_decoded_is_an_error() {
+fn undecodable_entry_is_an_error() {
     let mut history = History::new(1);
     history.append(vec![Bytes::from(vec![FORMAT_MAX])], 1);
     let error = history.streamed(&history.snapshots[0], 0).unwrap_err();
@@ -235,7 +235,7 @@ fn an_entry_that_cannot_be_decoded_is_an_error() {
 }
 
 #[test]
-fn a_second_pass_that_misses_entries_is_an_error() {
+fn incomplete_second_pass_is_an_error() {
     let mut history = History::new(1);
     let data = history.entry_data();
     history.append(vec![data], 1);

@@ -1,6 +1,6 @@
-//! Many small misfortunes in random order, to three members or to whoever comes and goes: members agree (the cluster
-//! checks that at every index), no acknowledged put is lost, none is applied twice, and no read misses a put that was
-//! acknowledged before it was asked.
+//! Randomized fault tests, with three fixed members or with membership changes. They check that members agree
+//! (the cluster verifies this at every index), that no acknowledged put is lost or applied twice, and that a
+//! read sees every put that was acknowledged before the read began.
 
 use super::cluster::Cluster;
 use super::parse::{key_range, put_request};
@@ -10,14 +10,14 @@ use crate::request::{MembershipChange, PutLease, RangeRequest, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MEMBERS: u64 = 3;
-/// Those that are there at once, started or not.
+/// The maximum cluster size, including members that have not started.
 const MEMBERS_MAX: usize = 5;
 
 #[derive(Default)]
 struct Clients {
-    /// Keys by member and counter, of requests that wait.
+    /// The keys of pending puts, by member and request counter.
     puts: BTreeMap<(u64, u64), String>,
-    /// What each read must see: everything acknowledged before it was asked.
+    /// The keys that each read must see: all that were acknowledged before it began.
     reads: BTreeMap<(u64, u64), BTreeSet<String>>,
     acknowledged: BTreeSet<String>,
     answered_reads: usize,
@@ -48,13 +48,13 @@ impl Clients {
     }
 }
 
-/// The keys of an answer `[k1=x@2 k2=x@3] of 2 …`.
+/// Extracts the keys from a response such as `[k1=x@2 k2=x@3] of 2 …`.
 fn keys(answer: &str) -> BTreeSet<String> {
     let records = answer.trim_start_matches('[').split(']').next().unwrap().split_whitespace();
     records.map(|record| record.split('=').next().unwrap().to_owned()).collect()
 }
 
-/// One misfortune, or one request.
+/// Injects one random fault or request.
 fn happen(cluster: &mut Cluster, clients: &mut Clients, random: &mut Random, number: u64) {
     let id = anybody(cluster, random);
     let is_up = cluster.node(id).member.engine.is_some();
@@ -93,18 +93,18 @@ fn happen(cluster: &mut Cluster, clients: &mut Clients, random: &mut Random, num
         20 => cluster.queue.append(&mut cluster.held),
         _ => {
             let ms = [10, 100, 500, 1500][usize::try_from(random.below(4)).unwrap()];
-            cluster.pass(ms, None).expect("members rest");
+            cluster.pass(ms, None).expect("the cluster should settle");
         }
     }
 }
 
-/// A member that has started at some time, those that were removed among them.
+/// Picks a random member that has ever started, including removed ones.
 fn anybody(cluster: &Cluster, random: &mut Random) -> u64 {
     let ids: Vec<u64> = cluster.nodes.keys().copied().collect();
     ids[usize::try_from(random.below(ids.len() as u64)).expect("a few members")]
 }
 
-/// An operator changes who is there, or starts whom another added.
+/// Requests a random membership change, or starts the members that were added.
 fn come_or_go(cluster: &mut Cluster, random: &mut Random) {
     let id = anybody(cluster, random);
     let Some(engine) = &cluster.node(id).member.engine else { return };
@@ -124,11 +124,12 @@ fn come_or_go(cluster: &mut Cluster, random: &mut Random) {
     cluster.ask(id, false, Request::Membership(change));
 }
 
-/// Stops members that were removed, and that nobody told: those that they know have ended. One of the others.
+/// Stops the removed members that were never notified, because all the peers they know have exited. Returns
+/// one of the remaining members.
 fn stop_removed(cluster: &mut Cluster) -> u64 {
     let states =
         cluster.nodes.iter().filter_map(|(id, node)| Some((*id, node.member.engine.as_ref()?.state())));
-    let (last, state) = states.max_by_key(|(_, state)| state.applied()).expect("the last voter stays");
+    let (last, state) = states.max_by_key(|(_, state)| state.applied()).expect("the last voter is never removed");
     let removed: Vec<u64> = state.removed().iter().map(|member| member.0).collect();
     for id in removed {
         if cluster.nodes.contains_key(&id) {
@@ -138,7 +139,7 @@ fn stop_removed(cluster: &mut Cluster) -> u64 {
     last
 }
 
-/// Whoever this member knows, and has never run, starts.
+/// Starts every member in `from`'s membership that has never run.
 fn start_new(cluster: &mut Cluster, from: u64) {
     let known: Vec<u64> = cluster.engine(from).state().members().keys().map(|member| member.0).collect();
     for new in known {
@@ -167,7 +168,7 @@ fn live_through(seed: u64, comes_and_goes: bool) -> usize {
     }
     cluster.cut.clear();
     for _ in 0..3 {
-        // Whoever was added last may be known only once a leader is there.
+        // The last added member may become visible only once there is a leader.
         let ids: Vec<u64> = cluster.nodes.keys().copied().collect();
         for id in ids {
             cluster.node(id).boot.is_stalled = false;
@@ -176,14 +177,14 @@ fn live_through(seed: u64, comes_and_goes: bool) -> usize {
                 Some(_) => start_new(&mut cluster, id),
             }
         }
-        cluster.pass(10_000, None).expect("members rest");
+        cluster.pass(10_000, None).expect("the cluster should settle");
     }
     let up = stop_removed(&mut cluster);
     clients.take_in(seed, &std::mem::take(&mut cluster.out));
     cluster.agree();
     assert_eq!(cluster.out.lines().count(), 1, "seed {seed}: all at one index: {}", cluster.out);
     let everything = RangeRequest::of(key_range("a.."));
-    let found = cluster.engine(up).state().store().range(&everything).expect("the present is readable");
+    let found = cluster.engine(up).state().store().range(&everything).expect("the current revision is readable");
     let twice = found.kvs.iter().find(|record| record.version() != 1);
     assert_eq!(twice, None, "seed {seed}: applied twice");
     let kept: BTreeSet<String> =
@@ -194,13 +195,13 @@ fn live_through(seed: u64, comes_and_goes: bool) -> usize {
 }
 
 #[test]
-fn whatever_happens_members_agree_and_clients_are_told_the_truth() {
+fn random_faults_preserve_consistency() {
     let answered: usize = (1..=60).map(|seed| live_through(seed, false)).sum();
     assert!(answered > 1000, "only {answered} requests were answered: nothing is tested");
 }
 
 #[test]
-fn whoever_comes_and_goes_members_agree_and_clients_are_told_the_truth() {
+fn random_membership_changes_preserve_consistency() {
     let answered: usize = (1..=100).map(|seed| live_through(seed, true)).sum();
     assert!(answered > 1500, "only {answered} requests were answered: nothing is tested");
 }

@@ -1,4 +1,4 @@
-//! The members of a script, their disks and what is under way between them.
+//! A script's cluster: the members, their disks and the messages in flight.
 
 mod time;
 
@@ -22,29 +22,29 @@ use crate::watch::{WatchEffects, WatchInput};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;
 
-/// A member and what the script does with it.
+/// A member and its test harness state.
 pub(super) struct Node {
     pub(super) member: MemoryMember,
-    /// As its disk was when it was copied.
+    /// A copy of the member's disk, made by `back_up`.
     backup: Option<MemoryDisk>,
     pub(super) boot: Boot,
 }
 
-/// What ends with the process.
+/// Harness state that is reset by a crash.
 #[derive(Default)]
 pub(super) struct Boot {
     pub(super) is_stalled: bool,
     /// Reads of values for apply do not complete.
     pub(super) holds_loads: bool,
-    /// Its disk has no room for a snapshot, nor for more of the log.
+    /// The disk has no room for a snapshot or for more log.
     pub(super) is_full: bool,
-    /// `take_effects` waits.
+    /// Defers `take_effects`.
     pub(super) gathers: bool,
     pub(super) streams: BTreeSet<StreamId>,
-    /// Streams whose client does not read, and what they owe.
+    /// Streams whose client is not reading, with their unread bytes.
     pub(super) slow: BTreeMap<StreamId, usize>,
     leads: Option<u64>,
-    /// What `ReadState` has answered to the request of this turn.
+    /// The result that `ReadState` gave for this turn's request.
     expected: Option<(RequestId, ReadOutcome)>,
 }
 
@@ -60,16 +60,16 @@ pub(super) struct Cluster {
     pub(super) snapshots: VecDeque<OutgoingSnapshot>,
     pub(super) holds_snapshots: bool,
     pub(super) cut: BTreeSet<(u64, u64)>,
-    /// A snapshot that somebody kept; outlives its cluster.
+    /// A saved snapshot, which is carried over to the next cluster.
     pub(super) kept: Option<(SnapshotMeta, Vec<u8>)>,
     pub(super) is_traced: bool,
     pub(super) sent_messages: usize,
-    /// Who asks: a name and the auth revision of its proof; nobody where there is none.
+    /// The current user's name and the auth revision of its credentials. `None` for an anonymous client.
     pub(super) user: Option<(String, Option<u64>)>,
     pub(super) out: String,
-    /// State hash by applied index, whoever came there first.
+    /// The state hash at each applied index, from the first member that reached it.
     hashes: BTreeMap<u64, u128>,
-    /// Members whose state is not what their log says.
+    /// Members whose state does not match their log.
     pub(super) damaged: BTreeSet<u64>,
     /// Members that hold a second history. Unlike damage, that survives a crash.
     pub(super) forked: BTreeSet<u64>,
@@ -82,14 +82,14 @@ impl Cluster {
     }
 
     pub(super) fn node(&mut self, id: u64) -> &mut Node {
-        self.nodes.get_mut(&id).expect("a member of the cluster")
+        self.nodes.get_mut(&id).expect("the member exists")
     }
 
     pub(super) fn engine(&mut self, id: u64) -> &mut Engine {
-        self.node(id).member.engine.as_mut().expect("the member runs")
+        self.node(id).member.engine.as_mut().expect("the member is running")
     }
 
-    /// Members 1 to `count`, all with the same knobs; the first one is given time to be elected.
+    /// Creates and starts members 1 to `count`, all with the same configuration overrides.
     pub(super) fn create(&mut self, count: u64, knobs: impl Fn(&mut Config)) {
         *self = Cluster { kept: self.kept.take(), ..Cluster::default() };
         let (meta, state) = first_state(count);
@@ -103,7 +103,7 @@ impl Cluster {
         (1..=count).for_each(|id| self.start(id));
     }
 
-    /// Starts a member that was added, with the members as another knows them.
+    /// Starts an added member, using the membership of member `from`.
     pub(super) fn join(&mut self, id: u64, from: u64) {
         let state = self.engine(from).state();
         let mut members = state.members().clone();
@@ -127,7 +127,7 @@ impl Cluster {
         self.handle(id);
     }
 
-    /// Likewise, as all that is left of the cluster.
+    /// Starts a member from its disk as the sole survivor of the cluster.
     pub(super) fn survive(&mut self, id: u64) {
         let (now, seed) = (self.now, self.seed(id));
         match self.node(id).member.start_alone(seed, now) {
@@ -140,7 +140,7 @@ impl Cluster {
         id.wrapping_mul(1000) + u64::from(self.node(id).member.config.boot)
     }
 
-    /// The process ends: what was not persisted is lost.
+    /// Crashes a member, which loses all unpersisted data.
     pub(super) fn crash(&mut self, id: u64) {
         self.check_present(id);
         let node = self.node(id);
@@ -149,7 +149,7 @@ impl Cluster {
         self.damaged.remove(&id);
     }
 
-    /// A lease comes into a member's state that is in no log.
+    /// Corrupts a member's state by granting a lease that is not in the log.
     pub(super) fn damage(&mut self, id: u64) {
         self.damaged.insert(id);
         let engine = self.engine(id);
@@ -158,23 +158,23 @@ impl Cluster {
         engine.state.apply(&Proposal { id, caller: Caller::Member, command }).expect("it is applied");
     }
 
-    /// The disk is replaced by an empty one.
+    /// Replaces a member's disk with an empty one.
     pub(super) fn wipe(&mut self, id: u64) {
         let (meta, state) = first_state(self.nodes.len() as u64);
         self.node(id).member.wipe(&meta, &state);
         self.forked.remove(&id);
     }
 
-    /// A stopped member's disk is copied.
+    /// Copies a stopped member's disk.
     pub(super) fn back_up(&mut self, id: u64) {
         let node = self.node(id);
         node.backup = Some(node.member.disk.clone());
     }
 
-    /// The copy takes the place of the disk.
+    /// Replaces a member's disk with the copy from `back_up`.
     pub(super) fn restore(&mut self, id: u64) {
         let node = self.node(id);
-        node.member.disk = node.backup.clone().expect("a copy was made");
+        node.member.disk = node.backup.clone().expect("a backup exists");
     }
 
     pub(super) fn step(&mut self, id: u64, input: Input) {
@@ -208,7 +208,7 @@ impl Cluster {
         Some(read.and_then(|read| read.evaluate()).map(|reply| (reply.revision, reply.term)))
     }
 
-    /// Who asks this member.
+    /// The caller for requests to this member.
     pub(super) fn caller(&mut self, id: u64) -> Caller {
         let Some((name, at)) = self.user.clone() else { return Caller::Anonymous };
         let auth_revision = at.unwrap_or(self.engine(id).state().auth().revision());
@@ -224,7 +224,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a member's effects and does those that need neither disk nor network.
+    /// Takes a member's effects, and carries out those that need neither disk nor network.
     pub(super) fn handle(&mut self, id: u64) {
         let member = &mut self.node(id).member;
         let (writes, checkpoint) = (member.unsynced.len(), member.checkpoint_index());
@@ -299,7 +299,7 @@ impl Cluster {
             let answer =
                 replies.iter().find(|(request, _)| *request == asked).map(|(_, answer)| answer.clone());
             let found = answer.map(|answer| answer.map(|reply| (reply.revision, reply.term)));
-            assert_eq!(found, Some(expected), "I30: {asked} gets another answer without a turn");
+            assert_eq!(found, Some(expected), "I30: {asked} gets a different response without a turn");
         }
         for (request, answer) in replies {
             self.say(&format!("{id}#{}: {}", request.counter, words::answer(&answer)));
@@ -323,14 +323,14 @@ impl Cluster {
         }
     }
 
-    /// Nothing has changed a member's state since it applied its last index.
+    /// Asserts that a member's state has not changed since it applied its last entry.
     fn check_present(&mut self, id: u64) {
         let Some(engine) = &self.node(id).member.engine else { return };
         let state = engine.state();
         if !state.is_joining() && !MemberId(id).is_witness() {
             let (index, hash) = (state.applied().0, state.hash());
             let was_reported = self.hashes.contains_key(&index) || self.may_differ(id);
-            assert!(was_reported, "member {id} has applied index {index}, and nobody has reported its hash");
+            assert!(was_reported, "member {id} has applied index {index}, but its hash was not reported");
             self.check_hash(id, index, hash);
         }
     }
@@ -374,14 +374,14 @@ impl Cluster {
         self.queue.push_back(message);
     }
 
-    /// A message arrives, unless its way is cut.
+    /// Delivers a message, unless its link is cut.
     pub(super) fn deliver(&mut self, message: &PeerMessage) {
         if !self.is_cut(message.from, message.to) {
             self.hand_over(message);
         }
     }
 
-    /// Hands a message over as the frame it travels in, if its member runs.
+    /// Passes a message to its recipient through the frame codec, if the recipient is running.
     pub(super) fn hand_over(&mut self, message: &PeerMessage) {
         let (now, to) = (self.now, message.to.0);
         if let Some(node) = self.nodes.get_mut(&to).filter(|node| node.member.engine.is_some()) {
@@ -390,7 +390,7 @@ impl Cluster {
         }
     }
 
-    /// The outstanding writes of a member become durable, and it hears of it. True where there were any.
+    /// Makes a member's outstanding writes durable, and notifies it. Returns true if there were any.
     pub(super) fn persist(&mut self, id: u64) -> bool {
         let (now, mut done) = (self.now, false);
         while let Some(then_send) = self.node(id).member.persist_one(now) {
@@ -410,7 +410,7 @@ impl Cluster {
         done
     }
 
-    /// The oldest snapshot under way arrives, or does not.
+    /// Delivers the oldest snapshot in flight, or reports its failure to the sender.
     pub(super) fn deliver_snapshot(&mut self) -> Result<bool, Box<dyn Error>> {
         let Some(OutgoingSnapshot { message, meta, state }) = self.snapshots.pop_front() else {
             return Ok(false);
@@ -427,7 +427,7 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Somebody keeps a member's state as it is.
+    /// Saves a snapshot of a member's current state.
     pub(super) fn keep(&mut self, id: u64) {
         let state = self.node(id).member.resident_state();
         let meta = meta_of(&state);
@@ -436,10 +436,10 @@ impl Cluster {
         self.kept = Some((meta, bytes));
     }
 
-    /// An announcement of what was kept, at another index and by other voters if need be.
+    /// Builds an announcement of the saved snapshot, optionally with a different index and fewer voters.
     pub(super) fn announcement(&self, stranger: &Stranger) -> PeerMessage {
         let Stranger { member, from, incarnation, term, index, voters } = *stranger;
-        let (mut meta, _) = self.kept.clone().expect("something was kept");
+        let (mut meta, _) = self.kept.clone().expect("a snapshot was saved");
         meta.index = index.unwrap_or(meta.index);
         meta.voters.truncate(voters.unwrap_or(usize::MAX));
         let kind = RaftMessageKind::Snapshot;
@@ -453,10 +453,10 @@ impl Cluster {
         }
     }
 
-    /// What was kept arrives whole, as if it had been let in.
+    /// Delivers the whole saved snapshot, as if it had been admitted.
     pub(super) fn plant(&mut self, stranger: &Stranger) -> Result<(), Box<dyn Error>> {
         let message = self.announcement(stranger);
-        let (_, bytes) = self.kept.clone().expect("something was kept");
+        let (_, bytes) = self.kept.clone().expect("a snapshot was saved");
         let now = self.now;
         self.node(stranger.member).member.receive_snapshot(now, message, bytes)?;
         self.stepped(stranger.member);
@@ -464,7 +464,7 @@ impl Cluster {
     }
 }
 
-/// Who sends what was kept, and what it says.
+/// The sender and the announced fields of the saved snapshot.
 pub(super) struct Stranger {
     pub(super) member: u64,
     pub(super) from: u64,

@@ -1,9 +1,9 @@
-//! What a script can say.
+//! The commands of a test script.
 
-/// The first number is always the member that is meant.
+/// A script command. The first number always identifies the target member.
 #[derive(goldenscript::Command)]
 pub(super) enum Command {
-    /// A new cluster whose first member leads, unless leader=false.
+    /// Creates a cluster and elects its first member, unless leader=false.
     Cluster {
         members: u64,
         #[arg(key, optional)]
@@ -35,50 +35,53 @@ pub(super) enum Command {
         #[arg(key, optional)]
         healthy_after_ms: Option<u64>,
     },
-    /// Everything that can happen without time passing.
+    /// Runs everything that can happen without advancing time.
     Run,
-    /// `run`, then so many milliseconds pass; with a second number, for that member alone.
+    /// Does `run`, then advances time by this many milliseconds. A second number restricts this to that
+    /// member.
     Go(u64, #[arg(optional)] Option<u64>),
-    /// Effects are not taken until `take`.
+    /// Defers taking effects until `take`.
     Gather(u64),
     Take(u64),
-    /// Writes become durable.
+    /// Makes the member's writes durable.
     Persist(u64),
-    /// Writes wait, in `run` and `go` too.
+    /// Blocks the member's writes, even during `run` and `go`.
     Stall(u64),
     Unstall(u64),
-    /// Whether reads of values for apply wait.
+    /// Sets whether value reads for apply are blocked.
     HoldLoads(u64, bool),
-    /// The first member learns that the second one's process is gone.
+    /// Notifies the first member that the second one's process has exited.
     Gone(u64, u64),
-    /// Delivers what is queued now, to one member or all.
+    /// Delivers the currently queued messages, to one member or to all.
     Deliver(#[arg(optional)] Option<u64>),
     Drop(#[arg(optional)] Option<u64>),
     Duplicate,
-    /// Puts what is queued aside, until `release`.
+    /// Holds back the queued messages until `release`.
     Hold,
     Release,
-    /// Snapshots wait.
+    /// Holds back snapshots.
     HoldSnapshots,
-    /// The oldest snapshot arrives; with newest=true the newest.
+    /// Delivers the oldest snapshot, or the newest with newest=true.
     DeliverSnapshot {
         #[arg(key, optional)]
         newest: Option<bool>,
     },
     ReleaseSnapshots,
-    /// Nothing goes to or from this member.
+    /// Drops all messages to and from this member.
     Partition(u64),
-    /// Nothing goes from one member to another.
+    /// Drops all messages from the first member to the second.
     Cut(u64, u64),
     Heal,
     Crash(u64),
-    /// Whether a member's disk has room for a snapshot and for more of the log.
+    /// Sets whether a member's disk has room for a snapshot and for more log.
     Room(u64, bool),
-    /// A member is to write its state so many times, however short its log is.
+    /// Requests this many checkpoints, however short the member's log is.
     Renew(u64, u8),
-    /// A member's state is not what its log says any more. What it has on its disk by then is.
+    /// Corrupts a member's in-memory state, so that it no longer matches the log. Data already on disk stays
+    /// intact.
     Damage(u64),
-    /// Starts from the disk; with url=http://m1:1 advertised to clients from now on, with release=3.8 as another build.
+    /// Starts a member from its disk. url=http://m1:1 changes its advertised client URL, and release=3.8
+    /// emulates another build.
     Recover {
         member: u64,
         #[arg(key, optional)]
@@ -88,11 +91,12 @@ pub(super) enum Command {
         #[arg(key, optional)]
         priority: Option<u64>,
     },
-    /// Starts from the disk, as all that is left of the cluster.
+    /// Starts a member from its disk as the sole survivor of the cluster.
     Survive(u64),
-    /// Keeps a member's state as it is, also for the next cluster.
+    /// Saves a snapshot of a member's state, which is carried over to the next cluster.
     Keep(u64),
-    /// Asks a member whether it lets in what was kept, sent by this member from this incarnation, as the leader of this term.
+    /// Checks whether a member admits the saved snapshot from this sender and incarnation, as the leader of
+    /// this term.
     Announce {
         member: u64,
         #[arg(key)]
@@ -106,7 +110,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         voters: Option<usize>,
     },
-    /// As if it had been let in and arrived whole.
+    /// Delivers the whole saved snapshot, as if it had been admitted.
     Plant {
         member: u64,
         #[arg(key)]
@@ -120,22 +124,22 @@ pub(super) enum Command {
         #[arg(key, optional)]
         voters: Option<usize>,
     },
-    /// A crashed member's disk is replaced.
+    /// Replaces a crashed member's disk with an empty one.
     Wipe(u64),
-    /// A crashed member's disk is copied.
+    /// Copies a crashed member's disk.
     BackUp(u64),
     /// The running member is about to begin a second history, so its hashes are no longer compared.
     Fork(u64),
-    /// The running member forgets the IDs of its history, as if a release before 0.1.2 had stored its state.
+    /// Drops the epoch IDs of a running member's history, as if a release before 0.1.2 had stored its state.
     ForgetHistory(u64),
-    /// Members 1 and 2 hand leadership to each other so many times.
+    /// Transfers leadership back and forth between members 1 and 2 this many times.
     Handovers(u64),
-    /// The copy takes the place of a crashed member's disk.
+    /// Replaces a crashed member's disk with the copy.
     Restore(u64),
     /// Prints messages and writes.
     Trace(bool),
     Status(#[arg(optional)] Option<u64>),
-    /// Prints what a member has done since it started, and what it holds, as far as that is not nothing.
+    /// Prints a member's nonzero counters and gauges.
     Measure(u64),
     Agree,
     Put {
@@ -149,7 +153,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         require_leader: Option<bool>,
     },
-    /// So many puts of keys k0000…, each with a value of so many bytes.
+    /// Puts `count` keys k0000…, each with a value of `bytes` bytes.
     Puts {
         member: u64,
         count: u64,
@@ -172,7 +176,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         require_leader: Option<bool>,
     },
-    /// So many reads come and are answered: nothing is left of them but the next request's id.
+    /// Simulates this many completed reads, by advancing the member's request counter.
     Reads(u64, u64),
     Del {
         member: u64,
@@ -211,15 +215,15 @@ pub(super) enum Command {
     /// remove 1 4
     Remove(u64, u64),
     Promote(u64, u64),
-    /// Member 2 is reached at http://m9:2380 from now on: move 1 2 9
+    /// Updates peer URLs. move 1 2 9 changes member 2's to http://m9:2380.
     Move(u64, u64, u64),
-    /// Another member is to lead.
+    /// Transfers leadership to the second member.
     Lead(u64, u64),
-    /// A new member starts, with the members as another knows them: join 4 1
+    /// Starts a new member with another member's membership: join 4 1
     Join(u64, u64),
     /// downgrade 1 validate 3.6, downgrade 1 enable 3.6, downgrade 1 cancel
     Downgrade(u64, String, #[arg(optional)] Option<String>),
-    /// Of the cluster, as each member knows it, and of what it has on its disk.
+    /// Prints each member's cluster version and storage version.
     Versions,
     /// alarm 1 list, alarm 1 raise=corrupt at=2, alarm 1 disarm=nospace at=2
     Alarm {
@@ -231,22 +235,22 @@ pub(super) enum Command {
         #[arg(key, optional)]
         at: Option<u64>,
     },
-    /// Who asks from now on: nobody, or a user with a proof of the auth revision that the asked member has then, or of
-    /// this one.
+    /// Sets the caller of later requests: `nobody`, or a user whose credentials have auth revision `at`. The
+    /// default is the target member's auth revision at the time of the request.
     Be {
         name: String,
         #[arg(key, optional)]
         at: Option<u64>,
     },
-    /// auth 1 "user-add alice secret": as the scripts of `auth` have it.
+    /// auth 1 "user-add alice secret", in the syntax of the `auth` scripts.
     Auth(u64, String),
-    /// A user whose password was checked at the member.
+    /// Logs in a user, as if the member had verified the password.
     Login(u64, String),
-    /// The client of a request leaves.
+    /// The client of a request stops waiting.
     Abandon(u64, u64),
-    /// The member hands leadership on before it stops.
+    /// Makes the member transfer leadership, as before a shutdown.
     Stop(u64),
-    /// A stream of a member, opened when first named.
+    /// Opens a watch stream on a member. `watch` also opens a stream on first use.
     Open(u64, u64, #[arg(optional)] Option<bool>),
     Watch {
         member: u64,
@@ -264,11 +268,11 @@ pub(super) enum Command {
     Cancel(u64, u64, i64),
     Progress(u64, u64),
     Close(u64, u64),
-    /// The client of a stream does not read.
+    /// The client of a stream stops reading.
     Slow(u64, u64),
-    /// It reads what it owes, and reads on.
+    /// The client of a stream reads its backlog, and resumes reading.
     Drain(u64, u64),
-    /// A heartbeat that nobody sent, on no way that could be cut: heartbeat 3 from=1 term=2 commit=99
+    /// Injects a forged heartbeat, bypassing partitions: heartbeat 3 from=1 term=2 commit=99
     Heartbeat {
         member: u64,
         #[arg(key)]
@@ -278,7 +282,7 @@ pub(super) enum Command {
         #[arg(key)]
         commit: u64,
     },
-    /// A message of somebody else's making: stranger 1 from=9 incarnation=1
+    /// Injects a message from an arbitrary sender: stranger 1 from=9 incarnation=1
     Stranger {
         member: u64,
         #[arg(key)]

@@ -1,11 +1,12 @@
-//! Counts the peer messages and WAL writes of requests, which take most of a cluster's CPU time (docs/performance.md#counts).
+//! Counts the peer messages and WAL writes of requests, which take most of a cluster's CPU time
+//! (docs/performance.md#counts).
 
 use super::memory::{cluster, leader};
 use super::parse::{key_range, put_request};
 use crate::request::{RangeRequest, Request};
 
 #[test]
-fn the_requests_of_one_turn_share_their_messages_and_writes() {
+fn requests_in_one_turn_share_messages_and_writes() {
     let mut cluster = cluster(3);
     let leader = leader(&mut cluster);
     let follower = leader % 3 + 1;
@@ -30,7 +31,7 @@ fn the_requests_of_one_turn_share_their_messages_and_writes() {
 }
 
 #[test]
-fn an_idle_follower_is_woken_only_by_its_leader() {
+fn idle_follower_is_woken_only_by_leader() {
     let mut cluster = cluster(3);
     let follower = leader(&mut cluster) % 3 + 1;
     let interval_ms = cluster.engine(follower).config.heartbeat_interval_ms;
@@ -47,6 +48,7 @@ fn idle_members_stay_below_their_message_ceiling() {
     cluster.pass(10_000, None).unwrap();
     cluster.sent_messages = 0;
     cluster.pass(10_000, None).unwrap();
-    // Each second, each follower gets ten heartbeats and one probe, and responds to them. Each member also sends its state hash.
+    // Each second, each follower gets ten heartbeats and one probe, and responds to them. Each member also
+    // sends its state hash.
     assert!((440..=446).contains(&cluster.sent_messages), "{} messages", cluster.sent_messages);
 }

@@ -1,4 +1,4 @@
-//! Single inputs, to a member that is alone and leads.
+//! Tests of individual inputs to a leader that is the only voter.
 
 use crate::command::{Command, Proposal, encode};
 use crate::config::Config;
@@ -15,7 +15,7 @@ use crate::time::Time;
 use crate::watch::{WatchCreate, WatchInput, WatchRefusal, WatchResponse};
 use bytes::BytesMut;
 
-/// The only voter; the others are learners, and away.
+/// Starts member 1 as the only voter. The other members are learners and are offline.
 fn started(members: u64) -> (MemoryMember, Time) {
     let (_, mut state) = first_state(members);
     state.members.values_mut().for_each(|member| member.is_learner = member.id != MemberId(1));
@@ -30,7 +30,7 @@ fn started(members: u64) -> (MemoryMember, Time) {
     (member, now)
 }
 
-/// All that is done at once, and what came of it.
+/// Runs the member until all its writes are persisted, and returns the accumulated effects.
 fn settle(member: &mut MemoryMember, now: Time) -> Effects {
     member.step(now, Input::Wake);
     let mut all = member.take_effects();
@@ -44,7 +44,7 @@ fn settle(member: &mut MemoryMember, now: Time) -> Effects {
 }
 
 #[test]
-fn a_watcher_hears_why_its_caller_is_refused() {
+fn rejected_watch_reports_auth_error() {
     let (mut member, now) = started(1);
     let stream = StreamId(1);
     member.step(now, Input::Watch(stream, WatchInput::Open { require_leader: false }));
@@ -66,7 +66,7 @@ fn a_watcher_hears_why_its_caller_is_refused() {
 }
 
 #[test]
-fn alarms_are_listed_by_their_kind() {
+fn alarm_list_filters_by_kind() {
     let (mut member, now) = started(1);
     for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
         member.ask(now, false, Request::Alarm(AlarmRequest::Activate(Alarm { kind, member: MemberId(1) })));
@@ -76,8 +76,8 @@ fn alarms_are_listed_by_their_kind() {
         let id = member.ask(now, false, Request::Alarm(AlarmRequest::List(kind)));
         let replies = settle(&mut member, now).replies;
         let (_, answer) =
-            replies.into_iter().find(|(of, _)| *of == id).expect("a member alone answers at once");
-        match answer.expect("nothing to refuse").response {
+            replies.into_iter().find(|(of, _)| *of == id).expect("a single voter replies immediately");
+        match answer.expect("the request should succeed").response {
             Response::Alarm(alarms) => alarms.into_iter().map(|alarm| alarm.kind).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
         }
@@ -87,9 +87,9 @@ fn alarms_are_listed_by_their_kind() {
     assert_eq!(listed(Some(AlarmKind::Corrupt)), [AlarmKind::Corrupt]);
 }
 
-/// One member speaks for its own clients alone.
+/// A member may forward only its own clients' commands.
 #[test]
-fn a_command_forwarded_in_the_name_of_another_is_refused() {
+fn forwarded_command_of_another_member_is_rejected() {
     let (mut member, now) = started(3);
     let forwarded = |from, of| {
         let id = CommandId { member: MemberId(of), boot: 1, number: 9 };
@@ -112,9 +112,9 @@ fn a_command_forwarded_in_the_name_of_another_is_refused() {
     assert_eq!(refused, [(MemberId(2), "forwarded command originates from another member, 3".to_owned())]);
 }
 
-/// What one frame may hold is no more than a leader keeps waiting.
+/// A single frame cannot make the leader exceed its limit on pending requests.
 #[test]
-fn of_forwarded_commands_no_more_are_taken_than_may_wait() {
+fn forwarded_commands_respect_pending_limit() {
     let (mut member, now) = started(2);
     let command = |number| {
         let id = CommandId { member: MemberId(2), boot: 1, number };
@@ -130,12 +130,12 @@ fn of_forwarded_commands_no_more_are_taken_than_may_wait() {
     };
     member.receive(now, &message);
     settle(&mut member, now);
-    assert_eq!(member.engine.as_ref().expect("it runs").state().leases.len(), 2);
+    assert_eq!(member.engine.as_ref().expect("the member is running").state().leases.len(), 2);
 }
 
-/// An answer to an earlier question may still arrive, and its index is older than what was acknowledged since.
+/// A response to an earlier attempt may still arrive, with an index that predates later acknowledged writes.
 #[test]
-fn each_question_to_a_leader_has_a_number_above_all_before() {
+fn read_index_attempt_numbers_increase() {
     let (meta, state) = first_state(3);
     let mut member = MemoryMember::new(config(1), &meta, &state);
     let mut now = Time::ZERO;
@@ -162,6 +162,6 @@ fn each_question_to_a_leader_has_a_number_above_all_before() {
         attempts.extend(asked);
         while member.persist_one(now).is_some() {}
     }
-    assert!(attempts.len() > 2, "it is asked again while there is no answer: {attempts:?}");
+    assert!(attempts.len() > 2, "the request should be retried: {attempts:?}");
     assert!(attempts.is_sorted_by(|one, next| one < next), "{attempts:?}");
 }

@@ -35,7 +35,7 @@ pub(super) fn run(cluster: &mut Cluster, id: u64, request: Request) -> String {
     std::mem::take(&mut cluster.out)
 }
 
-/// Keys of 40 bytes that share little, with values that go to files.
+/// Writes 40-byte keys with short common prefixes, and values large enough to be stored in files.
 fn fill(cluster: &mut Cluster, id: u64, keys: u64) {
     for first in (0..keys).step_by(5000) {
         let key = |number: u64| {
@@ -54,7 +54,7 @@ fn fill(cluster: &mut Cluster, id: u64, keys: u64) {
 }
 
 #[test]
-fn costly_compares_are_decided_on_the_state_that_they_are_applied_to() {
+fn costly_compares_see_state_at_apply() {
     let _probe = crate::simulation::require_probe("compares_decided_by_leader");
     let mut cluster = cluster(3);
     let leader = leader(&mut cluster);
@@ -77,7 +77,7 @@ fn costly_compares_are_decided_on_the_state_that_they_are_applied_to() {
 }
 
 #[test]
-fn more_nested_transactions_may_fail_than_apply_can_compare() {
+fn failing_nested_transactions_may_exceed_compare_limit() {
     let mut cluster = cluster(3);
     let nested = |number: u32| {
         let version = u32::from(number >= 100);
@@ -136,7 +136,7 @@ fn entries_stay_in_memory_only_while_a_member_needs_them() {
 }
 
 #[test]
-fn a_write_buffer_that_fills_slowly_is_flushed_early() {
+fn slowly_filling_write_buffer_is_flushed_early() {
     let mut cluster = cluster(1);
     for (written_mib, pause_ms, buffered_mib) in [(3, 30_000, 3), (1, 0, 0), (8, 10_000, 8), (0, 10_000, 0)] {
         for _ in 0..written_mib {
@@ -148,7 +148,7 @@ fn a_write_buffer_that_fills_slowly_is_flushed_early() {
 }
 
 #[test]
-fn a_follower_that_cannot_flush_stops_taking_entries_before_its_memory_is_full() {
+fn follower_that_cannot_flush_stops_accepting_entries() {
     let mut cluster = cluster(3);
     let leader = leader(&mut cluster);
     let follower = leader % 3 + 1;
@@ -165,7 +165,7 @@ fn a_follower_that_cannot_flush_stops_taking_entries_before_its_memory_is_full()
     assert_eq!(cluster.engine(follower).state().hash(), cluster.engine(leader).state().hash());
 }
 
-/// The allocator counts what is requested, and the estimates add its rounding.
+/// The allocator counts the requested bytes, while the estimates include its rounding.
 #[track_caller]
 fn assert_covers(estimate_bytes: u64, counted_bytes: u64) {
     assert!(
@@ -174,7 +174,7 @@ fn assert_covers(estimate_bytes: u64, counted_bytes: u64) {
     );
 }
 
-/// Returns the estimate for the index, and what dropping it frees.
+/// Returns the estimated size of the index, and the bytes that dropping it frees.
 fn drop_index(mut cluster: Cluster) -> (u64, u64) {
     let state = cluster.engine(1).state().clone();
     drop(cluster);
@@ -182,7 +182,7 @@ fn drop_index(mut cluster: Cluster) -> (u64, u64) {
 }
 
 #[test]
-fn the_estimate_for_recent_keys_matches_the_allocator() {
+fn recent_key_estimate_matches_allocator() {
     let mut cluster = cluster(1);
     fill(&mut cluster, 1, 20_000);
     let (estimate_bytes, counted_bytes) = drop_index(cluster);
@@ -190,7 +190,7 @@ fn the_estimate_for_recent_keys_matches_the_allocator() {
 }
 
 #[test]
-fn the_estimates_for_compacted_keys_and_their_sorts_match_the_allocator() {
+fn compacted_key_and_sort_estimates_match_allocator() {
     let mut cluster = cluster(1);
     fill(&mut cluster, 1, 20_000);
     let revision = cluster.engine(1).state().store().revision();

@@ -1,4 +1,4 @@
-//! What scripts write in few words: ranges, transactions, alarms.
+//! Parsers for the scripts' shorthand for ranges, transactions and alarms.
 
 use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
@@ -7,7 +7,7 @@ use crate::request::*;
 use bytes::Bytes;
 use std::error::Error;
 
-/// a is a key, a..c a span, a.. everything from a on.
+/// Parses a range: `a` is one key, `a..c` a span, and `a..` all keys starting at `a`.
 pub(super) fn key_range(text: &str) -> KeyRange {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     match text.split_once("..") {
@@ -23,7 +23,7 @@ pub(super) fn put_request(key: &str, value: &str, lease: i64, prev_kv: bool) -> 
     PutRequest { key, value, lease: PutLease::Set(LeaseId(lease)), prev_kv }
 }
 
-/// if COMPARE, COMPARE then OP, OP else OP. One without compares begins with `then`.
+/// Parses `if COMPARE, COMPARE then OP, OP else OP`. A transaction without compares begins with `then`.
 pub(super) fn parse_txn(text: &str) -> Result<Txn, Box<dyn Error>> {
     let (compares, rest) = match text.strip_prefix("if ") {
         Some(rest) => split_outside(rest, " then").ok_or("then?")?,
@@ -38,7 +38,7 @@ pub(super) fn parse_txn(text: &str) -> Result<Txn, Box<dyn Error>> {
     })
 }
 
-/// What is before a word and what is behind it, where it first stands outside all parentheses.
+/// Splits `text` at the first occurrence of `word` outside parentheses.
 fn split_outside<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
     let mut depth = 0;
     let place = text.char_indices().find_map(|(place, character)| {
@@ -49,7 +49,7 @@ fn split_outside<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
     Some((&text[..place], &text[place + word.len()..]))
 }
 
-/// Separated by commas outside all parentheses.
+/// Splits `text` at commas outside parentheses.
 fn list(mut text: &str) -> Vec<&str> {
     let mut items = Vec::new();
     while let Some((item, rest)) = split_outside(text, ",") {
@@ -60,7 +60,7 @@ fn list(mut text: &str) -> Vec<&str> {
     items.into_iter().map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
-/// version(a)=0
+/// Parses a compare such as `version(a)=0`.
 fn parse_compare(text: &str) -> Result<Compare, Box<dyn Error>> {
     let (target, rest) = text.split_once('(').ok_or("target(range)?")?;
     let (range, rest) = rest.split_once(')').ok_or("target(range)?")?;
@@ -105,7 +105,7 @@ fn parse_ops(text: &str) -> Result<Vec<TxnOp>, Box<dyn Error>> {
     .collect()
 }
 
-/// A change as the scripts of `auth` write it, or a question.
+/// Parses an auth query, or an auth change in the syntax of the `auth` scripts.
 pub(super) fn parse_auth(text: &str) -> Result<AuthRequest, Box<dyn Error>> {
     let words: Vec<&str> = text.split_whitespace().collect();
     Ok(match words.as_slice() {
@@ -121,7 +121,7 @@ pub(super) fn parse_auth(text: &str) -> Result<AuthRequest, Box<dyn Error>> {
     })
 }
 
-/// 3.8
+/// Parses a release such as `3.8`.
 pub(super) fn parse_release(text: &str) -> Result<Release, Box<dyn Error>> {
     let (major, minor) = text.split_once('.').ok_or("major.minor?")?;
     Ok(Release { major: major.parse()?, minor: minor.parse()? })

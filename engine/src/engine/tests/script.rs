@@ -1,4 +1,4 @@
-//! What a script says is done.
+//! Executes script commands.
 
 use super::cluster::{Cluster, Stranger};
 use super::command::Command;
@@ -24,7 +24,7 @@ impl Cluster {
         self.perform_on_world(command)
     }
 
-    /// What clients ask.
+    /// Executes the command if it is a client request.
     fn perform_request(&mut self, command: &Command) -> Result<bool, Box<dyn Error>> {
         let (member, request) = match command {
             Command::Put { member, key, value, lease, prev, require_leader } => {
@@ -97,7 +97,7 @@ impl Cluster {
         Ok(true)
     }
 
-    /// What operators ask.
+    /// Executes the command if it is a membership change or a leadership transfer.
     fn change_members(&mut self, command: &Command) -> bool {
         let (member, request) = match command {
             Command::Add { member, new, learner, at } => {
@@ -125,14 +125,14 @@ impl Cluster {
         true
     }
 
-    /// A log-in whose password was checked.
+    /// Builds a login request whose password has already been verified.
     fn log_in(&mut self, member: u64, name: &str) -> AuthRequest {
         let auth_revision = self.engine(member).state().auth().revision();
         let token = Secret::new(format!("token-of-{name}"));
         AuthRequest::Authenticate(Authenticate { name: name.to_owned(), token, auth_revision })
     }
 
-    /// What watch streams ask.
+    /// Executes the command if it operates on a watch stream.
     fn perform_watch(&mut self, command: &Command) -> bool {
         let (member, stream, input) = match command {
             Command::Open(member, stream, require_leader) => {
@@ -180,7 +180,7 @@ impl Cluster {
         true
     }
 
-    /// What the world does to members.
+    /// Executes the commands that control the environment: processes, disks, the network and time.
     #[expect(clippy::too_many_lines, reason = "one arm for each verb")]
     fn perform_on_world(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         match command {
@@ -190,7 +190,7 @@ impl Cluster {
                     while !self.engine(1).status().is_leader {
                         self.pass(100, Some(1))?;
                     }
-                    // Everybody hears of it and publishes its name.
+                    // Let all members learn of the leader and publish their names.
                     self.pass(300, None)?;
                 }
             }

@@ -6,7 +6,7 @@ use crate::ids::LeaseId;
 use crate::input::Input;
 use crate::request::{DeleteRangeRequest, LeaseGrantRequest, RangeRequest, Request, Txn, TxnOp};
 
-/// Four slices.
+/// Enough keys for four slices.
 const KEYS: u64 = 13_000;
 const LARGE: LeaseId = LeaseId(1);
 const SMALL: LeaseId = LeaseId(2);
@@ -62,7 +62,7 @@ fn count() -> Request {
 }
 
 #[test]
-fn leases_that_expire_together_are_proposed_a_few_at_a_time() {
+fn simultaneous_lease_expiries_are_proposed_in_batches() {
     let mut cluster = cluster();
     cluster.node(1).boot.gathers = true;
     (100..5100).for_each(|id| cluster.ask(1, false, grant(LeaseId(id), 5)));
@@ -80,7 +80,7 @@ fn leases_that_expire_together_are_proposed_a_few_at_a_time() {
 }
 
 #[test]
-fn a_large_delete_is_invisible_until_it_is_published_as_one_revision() {
+fn large_delete_is_published_atomically() {
     let nested = txn(vec![TxnOp::Txn(txn(vec![TxnOp::DeleteRange(delete_all())]))]);
     for request in [Request::DeleteRange(delete_all()), Request::LeaseRevoke(LARGE), Request::Txn(nested)] {
         let mut cluster = cluster();
@@ -114,7 +114,7 @@ fn each_command_of_a_staged_entry_gets_its_own_revision() {
 }
 
 #[test]
-fn a_keepalive_is_served_during_a_delete_unless_the_backlog_names_its_lease() {
+fn keepalive_is_served_during_delete_unless_backlog_affects_lease() {
     let mut cluster = cluster();
     stage(&mut cluster, vec![Request::LeaseRevoke(LARGE)]);
     let response = ask(&mut cluster, Request::LeaseKeepAlive(SMALL));
@@ -125,7 +125,7 @@ fn a_keepalive_is_served_during_a_delete_unless_the_backlog_names_its_lease() {
 }
 
 #[test]
-fn a_lease_does_not_expire_while_its_keepalive_waits_for_apply() {
+fn lease_does_not_expire_while_keepalive_waits_for_apply() {
     let mut cluster = cluster();
     stage(&mut cluster, vec![Request::LeaseRevoke(LARGE), grant(SMALL, 3)]);
     assert_eq!(ask(&mut cluster, Request::LeaseKeepAlive(SMALL)), "");

@@ -14,7 +14,7 @@ use crate::storage::{Limits, index_bytes};
 
 const QUOTA_BYTES: u64 = 100_000;
 
-/// Returns the leader and both followers too.
+/// Returns the cluster, and the IDs of the leader and both followers.
 fn cluster(quota_bytes: u64, compacts_on_pressure: bool) -> (Cluster, [u64; 3]) {
     let mut cluster = Cluster::default();
     cluster.create(3, |config| (config.quota_bytes, config.reports_hashes) = (quota_bytes, true));
@@ -24,7 +24,7 @@ fn cluster(quota_bytes: u64, compacts_on_pressure: bool) -> (Cluster, [u64; 3]) 
     (cluster, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
-/// Returns whether it was stored.
+/// Returns whether the put succeeded.
 fn put(cluster: &mut Cluster, id: u64, key: &str, value_bytes: usize) -> bool {
     let output = run(cluster, id, Request::Put(put_request(key, &"v".repeat(value_bytes), 0, false)));
     assert!(output.contains("put") || output.contains("space exceeded"), "{output}");
@@ -35,7 +35,7 @@ fn fill_with_history(cluster: &mut Cluster, id: u64) {
     assert!((0..200).any(|_| !put(cluster, id, "k", 1000)));
 }
 
-/// Keeps this many revisions.
+/// Compacts all but the last `kept` revisions.
 fn compact(cluster: &mut Cluster, id: u64, kept: i64) {
     let revision = cluster.engine(id).status().revision - kept;
     run(cluster, id, Request::Compact(CompactRequest { revision, physical: false }));
@@ -47,11 +47,11 @@ fn alarms_after(cluster: &mut Cluster, id: u64, secs: u64) -> Vec<u64> {
 }
 
 #[test]
-fn an_own_alarm_clears_after_a_minute_of_clear_room() {
+fn automatic_alarm_clears_after_one_minute_with_free_space() {
     let (mut cluster, [leader, raiser, _]) = cluster(QUOTA_BYTES, false);
     fill_with_history(&mut cluster, raiser);
     compact(&mut cluster, leader, 82);
-    assert_eq!(alarms_after(&mut cluster, leader, 90), [raiser], "a little room is not clear room");
+    assert_eq!(alarms_after(&mut cluster, leader, 90), [raiser], "usage is still above the clear threshold");
     compact(&mut cluster, leader, 0);
     assert_eq!(alarms_after(&mut cluster, leader, 59), [raiser]);
     assert_eq!(alarms_after(&mut cluster, leader, 5), []);
@@ -59,7 +59,7 @@ fn an_own_alarm_clears_after_a_minute_of_clear_room() {
 }
 
 #[test]
-fn an_own_alarm_clears_after_checkpoints_and_restarts_with_a_larger_quota() {
+fn automatic_alarm_clears_after_restarts_with_larger_quota() {
     let (mut cluster, [_, raiser, other]) = cluster(QUOTA_BYTES, false);
     fill_with_history(&mut cluster, raiser);
     for id in 1..=3 {
@@ -74,7 +74,7 @@ fn an_own_alarm_clears_after_checkpoints_and_restarts_with_a_larger_quota() {
 }
 
 #[test]
-fn an_alarm_that_an_operator_has_raised_stays() {
+fn operator_alarm_is_not_cleared() {
     let raise = |member| Request::Alarm(AlarmRequest::Activate(no_space(MemberId(member))));
     for is_same_member in [false, true] {
         let (mut cluster, [leader, raiser, other]) = cluster(QUOTA_BYTES, false);
@@ -87,7 +87,7 @@ fn an_alarm_that_an_operator_has_raised_stays() {
 }
 
 #[test]
-fn a_member_that_is_down_keeps_only_its_own_alarm() {
+fn down_member_blocks_clearing_only_its_own_alarm() {
     for is_raiser_down in [false, true] {
         let (mut cluster, [leader, raiser, other]) = cluster(QUOTA_BYTES, false);
         fill_with_history(&mut cluster, raiser);
@@ -98,7 +98,7 @@ fn a_member_that_is_down_keeps_only_its_own_alarm() {
 }
 
 #[test]
-fn a_put_after_a_disarm_is_stored_through_a_member_that_is_behind() {
+fn put_after_disarm_succeeds_on_lagging_member() {
     let (mut cluster, [leader, raiser, _]) = cluster(QUOTA_BYTES, false);
     fill_with_history(&mut cluster, raiser);
     cluster.cut.insert((leader, raiser));
@@ -111,7 +111,7 @@ fn a_put_after_a_disarm_is_stored_through_a_member_that_is_behind() {
 }
 
 #[test]
-fn history_never_blocks_writes_and_most_of_its_room_stays_in_use() {
+fn pressure_compaction_keeps_most_history_without_blocking_writes() {
     for seed in 0..8 {
         let ((mut cluster, [leader, ..]), mut random) = (cluster(QUOTA_BYTES, true), Random::new(seed));
         let keys = 1 + random.below(40);
@@ -138,7 +138,7 @@ fn history_stays_if_the_live_keys_alone_exceed_the_quota() {
 }
 
 #[test]
-fn a_slow_watcher_on_another_member_is_spared_until_the_room_is_critical() {
+fn slow_watcher_on_follower_delays_compaction_until_critical() {
     const VALUE_BYTES: usize = 200_000;
     let (mut cluster, [leader, follower, _]) = cluster(100 * VALUE_BYTES as u64, true);
     let (range, start) = ("k".to_owned(), None);
@@ -161,7 +161,7 @@ fn a_slow_watcher_on_another_member_is_spared_until_the_room_is_critical() {
 }
 
 #[test]
-fn the_memory_budget_and_the_disk_are_limits_too() {
+fn memory_and_disk_limits_trigger_compaction() {
     for is_disk_limited in [false, true] {
         let (mut cluster, [leader, follower, _]) = cluster(u64::MAX, true);
         let (now, limits) = (cluster.now, Limits::of_budget(if is_disk_limited { 1 << 20 } else { 1 << 16 }));

@@ -1,4 +1,4 @@
-//! What members say and do, in a line.
+//! Formats responses, messages and writes as single lines of script output.
 
 use crate::effects::{CompactionStep, Persist};
 use crate::engine::Measurements;
@@ -26,7 +26,7 @@ pub(super) fn answer(answer: &Result<Reply, RequestError>) -> String {
     }
 }
 
-/// Those that are not 0, each by the name of its field.
+/// Formats the nonzero measurements, each with its field name.
 pub(super) fn measurements(all: &Measurements) -> String {
     let lags = all.unacknowledged.iter().filter(|(_, entries)| *entries > 0);
     let lags = lags.map(|(member, entries)| format!("unacknowledged by {member}: {entries}"));
@@ -120,7 +120,7 @@ fn response(response: &Response) -> String {
     }
 }
 
-/// With the token itself: in a script it is no secret.
+/// Formats a token change, including the token, which is not secret in a script.
 pub(super) fn token(change: &TokenChange) -> String {
     match change {
         TokenChange::Issued { user, token } => {
@@ -188,7 +188,8 @@ pub(super) fn persist(persist: &Persist) -> String {
     format!("#{} {}, then sends {}", persist.id.0, records.join(", "), persist.then_send.len())
 }
 
-/// What members say while nothing happens: heartbeats that confirm nothing, their answers, hashes.
+/// Whether this is background traffic of an idle cluster: heartbeats that confirm no read, their responses,
+/// and hashes.
 pub(super) fn is_idle(message: &PeerMessage) -> bool {
     let PeerBody::Raft(message) = &message.body else {
         return message.body.is_health() && message.body.as_read_index_in_term().is_none()

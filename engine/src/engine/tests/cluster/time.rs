@@ -1,4 +1,4 @@
-//! Time passes, and what is due or under way happens.
+//! Advances the simulated clock, and runs due timers and pending deliveries.
 
 use super::Cluster;
 use crate::input::Input;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 impl Cluster {
-    /// Delivers, persists and wakes until nothing is left to do now.
+    /// Delivers messages, persists writes and wakes members until the cluster is idle at the current time.
     pub(in crate::engine::tests) fn run(&mut self) -> Result<(), Box<dyn Error>> {
         for _ in 0..100_000 {
             let mut is_quiet = true;
@@ -40,7 +40,7 @@ impl Cluster {
         Err("a member never rests".into())
     }
 
-    /// Time passes for these members, from one thing due to the next.
+    /// Advances time by `ms`, from one deadline to the next, for all members or just for `only`.
     pub(in crate::engine::tests) fn pass(
         &mut self,
         ms: u64,
@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     fn run_for(&mut self, only: Option<u64>) -> Result<(), Box<dyn Error>> {
-        // The others do not wake by themselves: their clocks stand still.
+        // Suspend the other members' timers, as if their clocks had stopped.
         let others: Vec<u64> =
             self.nodes.keys().copied().filter(|id| only.is_some_and(|only| only != *id)).collect();
         let asleep: Vec<_> = others.iter().map(|id| (*id, self.node(*id).member.wake_at.take())).collect();
@@ -80,7 +80,7 @@ impl Cluster {
         result
     }
 
-    /// Compares the members, and each with what its snapshot reads back as.
+    /// Checks that the members agree, and that each state survives a snapshot round trip.
     pub(in crate::engine::tests) fn agree(&mut self) {
         let mut by_index: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
