@@ -105,7 +105,8 @@ pub struct LogEntry {
     pub index: u64,
     /// The type of its payload.
     pub kind: EntryKind,
-    /// Commands encoded by `command::EntryBuilder`. A new leader's first entry is empty or holds the term's ID.
+    /// Commands encoded by `command::EntryBuilder`. A new leader's first entry is empty or holds the
+    /// term's ID.
     pub data: Bytes,
 }
 
