@@ -65,7 +65,7 @@ pub enum Command {
     Compact(i64),
     /// Create a lease, with the ID and TTL chosen by the member that received the request.
     LeaseGrant {
-        /// Never 0.
+        /// The lease ID, which is never 0.
         id: LeaseId,
         /// The TTL in seconds.
         ttl_secs: i64,

@@ -44,7 +44,7 @@ pub struct Gate {
     pub attempt: u32,
 }
 
-/// What a member does with the client addresses that it takes over.
+/// How a member uses the client addresses that it takes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressUse {
     /// Leaves them to etcd.

@@ -119,9 +119,9 @@ pub struct History {
 pub enum Relation {
     /// The longer one contains the shorter one.
     Prefix,
-    /// They have different entries at this index, and are not known to differ before it.
+    /// The histories have different entries at this index, and are not known to differ before it.
     Fork(u64),
-    /// They have no entry in common.
+    /// The histories have no entry in common.
     Unrelated,
     /// No difference is known, but an ID or an epoch is missing where the shorter one ends.
     Unknown,

@@ -104,9 +104,9 @@ pub enum TooNew {
         this.format()
     )]
     Entry {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// Its format.
+        /// The entry's format.
         found: u8,
         /// The member's release.
         this: Release,

@@ -46,7 +46,7 @@ pub enum Unfit {
     /// An entry was written by a later release.
     #[error("cannot read WAL entry {index}: {cause}; start the release of detcd that wrote it")]
     Entry {
-        /// Its index.
+        /// The entry's index.
         index: u64,
         /// The decoding error.
         cause: DecodeError,

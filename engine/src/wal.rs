@@ -163,7 +163,7 @@ pub enum WalError {
     Corrupt {
         /// Where the record starts.
         offset: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
         /// The evidence that the record was durable.
         proof: String,

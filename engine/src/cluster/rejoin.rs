@@ -10,13 +10,13 @@ use crate::replacement::Replacements;
 pub enum Placement<'a> {
     /// No member is registered at these URLs, so a removed member cannot rejoin.
     Unregistered,
-    /// That member's predecessor has yet to be removed.
+    /// The registered member's predecessor has yet to be removed.
     Premature,
-    /// The applicant takes that member's ID.
+    /// The applicant takes the registered member's ID.
     Grant(&'a Member),
     /// The response identifies the member to replace, and the applicant retries.
     Name(&'a Member),
-    /// The replacement of that member begins, if the applicant responds at its URLs.
+    /// The registered member's replacement begins, if the applicant responds at its URLs.
     Replace(&'a Member),
 }
 

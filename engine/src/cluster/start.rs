@@ -103,7 +103,7 @@ pub enum Start {
     Refuse(Refusal),
 }
 
-/// What a member needs from its peers.
+/// The data that a member needs from its peers for a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
     /// Replacements for its corrupt files.

@@ -1,9 +1,9 @@
 //! Decides when a leader hands over leadership, and to which member.
 //!
-//! | Cause | The successor | Urgent | Afterwards |
+//! | Cause | The successor | Urgent | Effect on the leader |
 //! | --- | --- | --- | --- |
-//! | no incoming messages | is in a quorum of others that was alive until then | yes | Raft deposes the leader |
-//! | a stalled WAL | is in a quorum of others that has the write, and is much faster | if it persists | rest |
+//! | no incoming messages | is in a quorum of others that was alive until then | yes | Raft deposes it |
+//! | a stalled WAL | is in a quorum of others that has the write, and is much faster | if it lasts | rest |
 //! | other stalled work | is much faster | if it persists and blocks other work | rest |
 //! | damage, a full disk | has neither that fault nor a worse one | yes | rest |
 //! | a slow WAL | is in a quorum of others that is much faster | no | rest |

@@ -40,7 +40,7 @@ pub(super) struct Staged {
     suspended: Option<Progress>,
     /// The next command waits for values.
     is_loading: bool,
-    /// Those values, until the server takes the list.
+    /// The values that it waits for, until the server takes the list.
     missing: Option<Missing>,
 }
 

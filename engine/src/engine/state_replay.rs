@@ -33,7 +33,7 @@ pub enum StateReplayError {
     Entry {
         /// The entry's index.
         index: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: DecodeError,
     },
 }
