@@ -271,7 +271,7 @@ impl Engine {
         engine.report_hash();
         if meta.index > engine.checkpoints.written_index() {
             // The replayed entries may have changed the membership.
-            engine.tell_members();
+            engine.publish_members();
         }
         engine.verify(|integrity, cx| integrity.resume(cx, setup.evidence));
         if setup.is_on_standby {
@@ -310,7 +310,7 @@ impl Engine {
         self.coordinate(Coordinator::announce_degraded_mode);
         self.serve_confirmed_reads();
         self.serve_independent_keepalives();
-        let is_compacting = self.compact_a_slice();
+        let is_compacting = self.run_compaction_slice();
         let has_watch_work = self.watches.pump(self.now, &self.state.mvcc, &mut self.effects.watch);
         self.ask_for_checkpoint();
         self.note_checkpoint_progress();

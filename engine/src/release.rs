@@ -83,14 +83,14 @@ pub(crate) fn read_release(from: &mut Decoder) -> Result<Option<Release>, Decode
 }
 
 /// Advice for the operator of a member whose release is too old.
-const NEXT_STEP_OF_OLD: &str = "start it with the release that the other members run; to downgrade the \
+const TOO_OLD_ADVICE: &str = "start it with the release that the other members run; to downgrade the \
      cluster, see docs/upgrades.md#downgrade";
 
 /// A member's stored or received data requires a later release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooNew {
     /// The cluster version is newer than this release.
-    #[error("the cluster version is {found}, but this member runs release {this}; {NEXT_STEP_OF_OLD}")]
+    #[error("the cluster version is {found}, but this member runs release {this}; {TOO_OLD_ADVICE}")]
     Cluster {
         /// The cluster's version.
         found: Release,
@@ -100,7 +100,7 @@ pub enum TooNew {
     /// A log entry has a newer format.
     #[error(
         "entry {index} has format {found}, but this member runs release {this}, which reads formats up to {}; \
-         {NEXT_STEP_OF_OLD}",
+         {TOO_OLD_ADVICE}",
         this.format()
     )]
     Entry {

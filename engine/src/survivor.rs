@@ -127,19 +127,19 @@ fn continue_from(
     }
     let term = log.hard_state.term.max(state.applied.1);
     let (before, mut jump) = (state.clone(), SKIPPED.into());
-    leave_only(&mut state, mine);
+    remove_other_members(&mut state, mine);
     state.check_version(me, this)?;
     if let Some(unix_secs) = unix_secs {
-        keep_places(&mut state, &before);
+        reserve_slots(&mut state, &before);
         jump = revision_jump(state.mvcc.revision(), unix_secs);
     }
-    move_on(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
+    skip_ahead(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
     Ok(Some(state))
 }
 
 /// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost
 /// members can then join without a client's credentials, and no quorum depends on one until it has caught up.
-fn keep_places(state: &mut State, before: &State) {
+fn reserve_slots(state: &mut State, before: &State) {
     for old in before.members().values() {
         let peer_urls = final_urls(old);
         let is_taken = state.members.values().flat_map(final_urls).any(|url| peer_urls.contains(&url));
@@ -170,10 +170,10 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
     write.finish();
     // The boot count may be lost, and no earlier command can still arrive.
     state.window.forget(me);
-    leave_only(&mut state, mine);
+    remove_other_members(&mut state, mine);
     state.check_version(me, Release::THIS)?;
     let term = term.max(state.applied.1);
-    move_on(&mut state, term, SKIPPED.into()).ok_or(Unfit::Exhausted)?;
+    skip_ahead(&mut state, term, SKIPPED.into()).ok_or(Unfit::Exhausted)?;
     Ok(state)
 }
 
@@ -192,7 +192,7 @@ fn is_only_voter(state: &State, me: MemberId) -> bool {
 /// Removes all other members, as if by commands. A surviving learner is promoted, because there would be no
 /// voter otherwise. The member's release is cleared so that it publishes it again, which determines the
 /// cluster version.
-fn leave_only(state: &mut State, mine: Member) {
+fn remove_other_members(state: &mut State, mine: Member) {
     let me = mine.id;
     state.removed.remove(&me);
     let all = std::mem::replace(
@@ -205,7 +205,7 @@ fn leave_only(state: &mut State, mine: Member) {
     }
 }
 
-fn move_on(state: &mut State, term: u64, revisions: u64) -> Option<()> {
+fn skip_ahead(state: &mut State, term: u64, revisions: u64) -> Option<()> {
     state.mvcc.skip_revisions(revisions)?;
     state.auth.skip_revisions(SKIPPED)?;
     state.applied = (state.applied.0.checked_add(u64::from(SKIPPED))?, term.checked_add(1)?);
@@ -245,8 +245,8 @@ mod tests {
         };
         before.members.insert(id, Member::new(id, peer_urls, true));
         let mut state = before.clone();
-        leave_only(&mut state, before.members[&MemberId(1)].clone());
-        keep_places(&mut state, &before);
+        remove_other_members(&mut state, before.members[&MemberId(1)].clone());
+        reserve_slots(&mut state, &before);
         let places = state.replacements().unfinished().into_iter();
         let mut places = Vec::from_iter(places.map(|place| {
             (state.members[&place.new].peer_urls[0].as_str(), place.is_promoted, place.new.is_witness())

@@ -57,7 +57,7 @@ pub(crate) struct Coordinator {
     /// The current leader's last probe, which may be this member's own.
     leader_probe: Probe,
     /// The leader that has been notified of this member's full disk.
-    told_of_full_disk: Option<MemberId>,
+    full_disk_reported_to: Option<MemberId>,
     pub(crate) actions: Vec<Action>,
 }
 
@@ -74,7 +74,7 @@ impl Coordinator {
             probe_at: Time::ZERO,
             measures_links_until: Time::ZERO,
             leader_probe: Probe::default(),
-            told_of_full_disk: None,
+            full_disk_reported_to: None,
             actions: Vec::new(),
         }
     }
@@ -192,7 +192,7 @@ impl Coordinator {
             return;
         }
         let leader = raft.leader().filter(|_| self.condition.is_full());
-        if std::mem::replace(&mut self.told_of_full_disk, leader) != leader
+        if std::mem::replace(&mut self.full_disk_reported_to, leader) != leader
             && let Some(leader) = leader
         {
             self.actions.push(Action::Send(leader, Message::Report(self.report(now, UNASKED))));

@@ -85,7 +85,7 @@ pub(crate) struct Integrity {
     /// The member to raise the alarm for, and when to propose it next.
     due_alarm: Option<(MemberId, Time)>,
     /// A claim revealed a fork that requires the alarm, which may already be raised.
-    has_met_fork: bool,
+    has_seen_fork: bool,
     /// The latest term of a leader that this isolated member has rejected, and the number of its messages.
     rejected: (u64, u64),
     /// Rate-limits claims: no claim is sent to a member before this time, except in response to one of its
@@ -226,7 +226,7 @@ impl Integrity {
 
     /// Whether an operator has yet to choose between this history and another.
     pub(crate) fn is_disputed(&self) -> bool {
-        self.isolation.is_some() || self.due_alarm.is_some() || self.has_met_fork
+        self.isolation.is_some() || self.due_alarm.is_some() || self.has_seen_fork
     }
 
     pub(crate) fn tick(&mut self, cx: Context<'_>) {
@@ -367,7 +367,7 @@ impl Integrity {
         if cx.config.member.is_witness() {
             // A witness's terms could match by coincidence, and it does not record which of its entries are
             // committed.
-            self.has_met_fork |= theirs.history.has_skipped(cx.raft.last_index());
+            self.has_seen_fork |= theirs.history.has_skipped(cx.raft.last_index());
             return;
         }
         let own = cx.claim(cx.standing(message));
@@ -386,7 +386,7 @@ impl Integrity {
             _ if self.isolation.is_some() => return,
             Verdict::Continue => explain(&evidence, CONTINUING),
             Verdict::Alarm => {
-                self.has_met_fork = true;
+                self.has_seen_fork = true;
                 self.raise_alarm(cx, from);
                 explain(&evidence, ALARMING)
             }

@@ -3,7 +3,7 @@
 //! Doing so costs a copy of each write until the member has synced it, so the slowness must persist, and the
 //! alternative must be much faster.
 
-use super::timing::{ADVANTAGE, Timing, UNBEARABLE_WAL_MS};
+use super::timing::{ADVANTAGE, DEGRADED_WAL_MS, Timing};
 use crate::time::Time;
 
 /// Several samples are needed, because a single slow sync stays in a member's reports until its next sync.
@@ -26,7 +26,7 @@ impl SlowDisk {
             true => others_ms.saturating_add(others_ms / 4),
             false => others_ms.saturating_mul(ADVANTAGE),
         };
-        if wal_ms < UNBEARABLE_WAL_MS.max(limit_ms) {
+        if wal_ms < DEGRADED_WAL_MS.max(limit_ms) {
             self.samples = 0;
         } else if now.ms_since(self.last.0) >= timing.window_ms / 2 && committed > self.last.1 {
             (self.samples, self.last) = (self.samples.saturating_add(1), (now, committed));

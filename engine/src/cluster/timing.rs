@@ -12,7 +12,7 @@ pub(super) const SLOW_WAL_MS: u64 = 50;
 /// latency.
 pub(super) const ADVANTAGE: u64 = 4;
 /// A cluster with a witness does not keep waiting for a data member whose WAL writes take this long.
-pub(super) const UNBEARABLE_WAL_MS: u64 = 100;
+pub(super) const DEGRADED_WAL_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {

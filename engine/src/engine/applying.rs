@@ -63,7 +63,7 @@ impl Engine {
             self.report_hash();
             if was_staged {
                 // Compaction and checkpoints pause during staging, and the next entry may be staged as well.
-                self.compact_a_slice();
+                self.run_compaction_slice();
                 self.ask_for_checkpoint();
             }
         }
@@ -120,7 +120,7 @@ impl Engine {
         }
         // The transport recognizes the witness's certificate by the members' names.
         if matches!(proposal.command, Command::Attributes(_)) && self.cluster.peers.has_witness() {
-            self.tell_members();
+            self.publish_members();
         }
         if let Command::LeaseExpire(_) = &proposal.command {
             probe!(
@@ -145,7 +145,7 @@ impl Engine {
             self.effects.compactions.push(CompactionStep::Begun { revision: *revision, before });
         }
         if let (Err(error), Command::LeaseRemaining(notes)) = (&outcome, &proposal.command) {
-            self.refuse_clearing(notes, *error);
+            self.fail_clearing(notes, *error);
         }
         if let Some(id) = waiting {
             self.answer_applied(id, &proposal.command, outcome, revision);
@@ -154,7 +154,7 @@ impl Engine {
 
     /// Fails the pending requests whose commands were in the entries that a snapshot skipped. They were
     /// applied, but their outcomes are unknown on this member.
-    pub(super) fn answer_skipped(&mut self) {
+    pub(super) fn fail_skipped_requests(&mut self) {
         let waiting = self.pending.commands();
         let skipped = waiting.filter(|(number, _)| self.state.was_applied(self.own_id(*number)));
         let skipped: Vec<RequestId> = skipped.map(|(_, id)| id).collect();
@@ -211,7 +211,7 @@ impl Engine {
     }
 
     /// Runs one slice of physical compaction. Returns true if work remains.
-    pub(super) fn compact_a_slice(&mut self) -> bool {
+    pub(super) fn run_compaction_slice(&mut self) -> bool {
         // The staged copy is about to replace this state, which would discard the work.
         if self.backlog.is_staging() {
             return false;

@@ -9,7 +9,7 @@ use crate::state::TokenChange;
 use crate::watch::{WatchCreate, WatchInput, WatchRefusal};
 
 /// Whether the request is served immediately from the local state.
-pub(super) fn is_answered_here(request: &AuthRequest) -> bool {
+pub(super) fn is_served_locally(request: &AuthRequest) -> bool {
     match request {
         AuthRequest::PasswordOf(_) | AuthRequest::MayAdminister | AuthRequest::IsSomebody => true,
         AuthRequest::Change(_) | AuthRequest::Authenticate(_) | AuthRequest::Read(_) => false,

@@ -81,7 +81,7 @@ impl Engine {
             self.reads.leader_changed();
         }
         if is_leader {
-            self.take_over_lease_questions();
+            self.take_over_lease_requests();
             if self.cluster.condition.is_degraded {
                 self.raft.continue_degraded();
             }
@@ -97,7 +97,7 @@ impl Engine {
             probe!("read_lost_with_leadership");
             match read {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
-                WaitingRead::Lease(asker, ..) => self.tell_about_lease(asker, Err(RequestError::NotLeader)),
+                WaitingRead::Lease(asker, ..) => self.send_lease_response(asker, Err(RequestError::NotLeader)),
                 WaitingRead::Query(..)
                 | WaitingRead::Write(..)
                 | WaitingRead::Leases(_)
@@ -109,11 +109,11 @@ impl Engine {
                 }
             }
         }
-        self.give_up_leases();
+        self.demote_leases();
     }
 
     /// Serves the lease requests that this member's clients sent before it became the leader.
-    fn take_over_lease_questions(&mut self) {
+    fn take_over_lease_requests(&mut self) {
         for (id, caller, request) in self.pending.take_unsent_lease_requests(self.now, self.now) {
             self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
         }

@@ -29,7 +29,7 @@ pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Asker>>;
 
 impl Engine {
     /// Routes a local client's lease request to the leader, which alone tracks deadlines.
-    pub(super) fn ask_about_lease(&mut self, id: RequestId, caller: Caller, request: LeaseRequest) {
+    pub(super) fn route_lease_request(&mut self, id: RequestId, caller: Caller, request: LeaseRequest) {
         self.wait_for(id, WaitsFor::Lease { caller: caller.clone(), request, sent_at: self.now });
         if self.raft.is_leader() {
             self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
@@ -43,16 +43,16 @@ impl Engine {
     /// Serves a lease request whose read index has been confirmed and applied.
     pub(super) fn answer_about_lease(&mut self, asker: Asker, caller: &Caller, request: LeaseRequest) {
         if !self.leadership.committed_in_term {
-            return self.tell_about_lease(asker, Err(RequestError::NotLeader));
+            return self.send_lease_response(asker, Err(RequestError::NotLeader));
         }
         if let Err(refusal) = queries::authorize_lease(&self.state, caller, request) {
-            return self.tell_about_lease(asker, Err(refusal));
+            return self.send_lease_response(asker, Err(refusal));
         }
         match request {
             LeaseRequest::KeepAlive(id) => self.keep_alive(asker, id),
             LeaseRequest::TimeToLive(request) => {
                 let response = LeaseResponse::TimeToLive(self.time_to_live(request));
-                self.tell_about_lease(asker, Ok(response));
+                self.send_lease_response(asker, Ok(response));
             }
         }
     }
@@ -61,7 +61,7 @@ impl Engine {
         let grant = self.state.leases.get(id).map(Lease::grant);
         let Some(grant) = grant.filter(|_| !self.deadlines.is_expiring(id)) else {
             probe!("keepalive_too_late");
-            return self.tell_about_lease(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
+            return self.send_lease_response(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
         };
         if self.deadlines.needs_clearing(id) {
             let waiting = self.waiting_for_clear.entry(id).or_default();
@@ -87,7 +87,7 @@ impl Engine {
             Some(_) | None => 0,
         };
         for asker in askers {
-            self.tell_about_lease(*asker, Ok(LeaseResponse::KeepAlive { ttl_secs }));
+            self.send_lease_response(*asker, Ok(LeaseResponse::KeepAlive { ttl_secs }));
         }
     }
 
@@ -104,7 +104,7 @@ impl Engine {
     }
 
     /// Sends a lease response to a local client or to the member that forwarded the request.
-    pub(super) fn tell_about_lease(&mut self, asker: Asker, response: Result<LeaseResponse, RequestError>) {
+    pub(super) fn send_lease_response(&mut self, asker: Asker, response: Result<LeaseResponse, RequestError>) {
         match asker {
             Asker::Client(id) => self.on_lease_response(id, response),
             Asker::Member(to, id) => {
@@ -158,7 +158,7 @@ impl Engine {
                 self.deadlines.removed(id);
                 probe!("lease_ended_during_keepalive", self.waiting_for_clear.contains_key(&id));
                 for asker in self.waiting_for_clear.remove(&id).unwrap_or_default() {
-                    self.tell_about_lease(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
+                    self.send_lease_response(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
                 }
             }
             LeaseChange::Cleared(id) => {
@@ -170,10 +170,10 @@ impl Engine {
 
     /// Fails the keepalives that wait for a TTL checkpoint that could not be cleared. The next keepalive
     /// retries.
-    pub(super) fn refuse_clearing(&mut self, notes: &[(Grant, Option<i64>)], error: RequestError) {
+    pub(super) fn fail_clearing(&mut self, notes: &[(Grant, Option<i64>)], error: RequestError) {
         for (grant, _) in notes.iter().filter(|(_, remaining_secs)| remaining_secs.is_none()) {
             for asker in self.waiting_for_clear.remove(&grant.lease).unwrap_or_default() {
-                self.tell_about_lease(asker, Err(error));
+                self.send_lease_response(asker, Err(error));
             }
         }
     }
@@ -223,12 +223,12 @@ impl Engine {
 
     /// Clears all deadlines when this member loses leadership, and leaves the pending keepalives to the next
     /// leader.
-    pub(super) fn give_up_leases(&mut self) {
+    pub(super) fn demote_leases(&mut self) {
         self.deadlines.demote();
         let waiting = std::mem::take(&mut self.waiting_for_clear);
         probe!("keepalive_lost_with_leadership", !waiting.is_empty());
         for asker in waiting.into_values().flatten() {
-            self.tell_about_lease(asker, Err(RequestError::NotLeader));
+            self.send_lease_response(asker, Err(RequestError::NotLeader));
         }
     }
 }

@@ -187,12 +187,12 @@ impl Engine {
         self.raft.member_is(id, standing);
         // `detcd convert` finds a witness in the newest manifest.
         self.checkpoints.wanted(u8::from(id.is_witness()));
-        self.tell_members();
+        self.publish_members();
         self.note_departure();
     }
 
     /// Publishes the membership to the coordinator and the transport.
-    pub(super) fn tell_members(&mut self) {
+    pub(super) fn publish_members(&mut self) {
         self.cluster.peers.set_members(self.state.members());
         self.effects.members = Some(self.state.members().values().cloned().collect());
     }

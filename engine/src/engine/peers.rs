@@ -14,7 +14,7 @@ use crate::snapshot::{ReceivedSnapshot, meta_of};
 use bytes::Bytes;
 
 /// Advice for the operator when a data directory is not the one that the cluster has recorded.
-const NEXT_STEP_OF_REPLACED: &str =
+const REPLACED_DISK_ADVICE: &str =
     "remove the member and add it again (see docs/disaster-recovery.md#member-data-loss)";
 
 impl Engine {
@@ -82,7 +82,7 @@ impl Engine {
                 if self.raft.is_leader() {
                     self.reads.push(WaitingRead::Lease(Asker::Member(from, id), caller, request));
                 } else {
-                    self.tell_about_lease(Asker::Member(from, id), Err(RequestError::NotLeader));
+                    self.send_lease_response(Asker::Member(from, id), Err(RequestError::NotLeader));
                 }
             }
             Plain(PeerBody::LeaseResponse { id, response }) => self.on_lease_response(id, response),
@@ -143,7 +143,7 @@ impl Engine {
         if let Some(meant) = message.to_incarnation.filter(|meant| *meant != self.config.incarnation) {
             return Err(format!(
                 "member {} expects this member to have data directory incarnation {meant}, but it has {}: this \
-                 disk was replaced; put the original disk back, or {NEXT_STEP_OF_REPLACED}",
+                 disk was replaced; put the original disk back, or {REPLACED_DISK_ADVICE}",
                 message.from, self.config.incarnation
             ));
         }
@@ -155,7 +155,7 @@ impl Engine {
         {
             return Err(format!(
                 "member {} has data directory incarnation {}, but the cluster recorded {known}: its disk was \
-                 replaced; {NEXT_STEP_OF_REPLACED}",
+                 replaced; {REPLACED_DISK_ADVICE}",
                 message.from, message.from_incarnation
             ));
         }
@@ -166,7 +166,7 @@ impl Engine {
         {
             return Err(format!(
                 "member {} sent an election message with data directory incarnation {}, but the Raft log \
-                 records {published}: its disk was replaced; {NEXT_STEP_OF_REPLACED}",
+                 records {published}: its disk was replaced; {REPLACED_DISK_ADVICE}",
                 message.from, message.from_incarnation
             ));
         }

@@ -31,7 +31,7 @@ pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) ->
     Ok(Response::Downgrade(state.cluster_version()))
 }
 
-/// For the requests that `auth::is_answered_here` selects.
+/// For the requests that `auth::is_served_locally` selects.
 pub(super) fn answer_auth(state: &State, caller: &Caller, request: &AuthRequest) -> Answer {
     let answer = match request {
         AuthRequest::PasswordOf(name) => state.auth().password_of(name).map(AuthResponse::Password),

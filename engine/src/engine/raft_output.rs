@@ -83,10 +83,10 @@ impl Engine {
         assert_eq!(fork, None, "snapshot {meta:?} would replace another history");
         self.garbage.extend(self.backlog.clear());
         self.replace_state(*received.state);
-        self.tell_members();
+        self.publish_members();
         self.checkpoints.installed(meta.index, &self.state, self.config.release);
         self.watches.restored(&self.state.mvcc);
-        self.answer_skipped();
+        self.fail_skipped_requests();
         self.verify(Integrity::on_installed);
         #[cfg(feature = "simulation")]
         crate::simulation::memory::renew(self.config.member.0);

@@ -354,7 +354,7 @@ impl Engine {
                     Ok(()) if self.state.alarms.contains(&TWO_HISTORIES) => {
                         self.reply(id, Err(RequestError::Corrupt))
                     }
-                    Ok(()) if self.pending.finish(id) => self.hand_out(id, query),
+                    Ok(()) if self.pending.finish(id) => self.emit_read(id, query),
                     Ok(()) => {}
                     Err(refusal) => self.reply(id, Err(refusal)),
                 }

@@ -43,7 +43,7 @@ impl Engine {
                 let members = queries::member_list(&self.state, &caller);
                 self.push_reply(id, members);
             }
-            Request::Auth(request) if auth::is_answered_here(&request) => {
+            Request::Auth(request) if auth::is_served_locally(&request) => {
                 let answer = queries::answer_auth(&self.state, &caller, &request);
                 self.push_reply(id, answer);
             }
@@ -76,10 +76,10 @@ impl Engine {
             }
             Request::LeaseRevoke(lease) => self.propose_request(id, caller, Command::LeaseRevoke(lease)),
             Request::LeaseKeepAlive(lease) => {
-                self.ask_about_lease(id, caller, LeaseRequest::KeepAlive(lease));
+                self.route_lease_request(id, caller, LeaseRequest::KeepAlive(lease));
             }
             Request::LeaseTimeToLive(request) => {
-                self.ask_about_lease(id, caller, LeaseRequest::TimeToLive(request));
+                self.route_lease_request(id, caller, LeaseRequest::TimeToLive(request));
             }
             Request::LeaseLeases => self.read(id, caller, WaitingRead::Leases(id)),
             Request::MemberList { linearizable: _ } => self.read(id, caller, WaitingRead::Members(id)),
@@ -121,11 +121,11 @@ impl Engine {
         if let Err(refusal) = queries::authorize_read(&self.state, caller, &query) {
             return self.push_reply(id, Err(refusal));
         }
-        self.hand_out(id, query);
+        self.emit_read(id, query);
     }
 
     /// Emits an authorized read, with a view of the local state, for the server to evaluate.
-    pub(super) fn hand_out(&mut self, id: RequestId, query: ReadQuery) {
+    pub(super) fn emit_read(&mut self, id: RequestId, query: ReadQuery) {
         let read = Read { id, view: self.state.mvcc.view(), query, term: self.raft.term() };
         self.effects.reads.push(read);
     }

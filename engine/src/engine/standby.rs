@@ -198,11 +198,11 @@ impl Engine {
     pub(super) fn end_standby(&mut self) {
         if self.standby.take().is_some() {
             self.state.leases.iter().for_each(|lease| self.deadlines.release(lease.id, self.now));
-            self.tell_others(&Message::StandbyEnded);
+            self.broadcast_standby(&Message::StandbyEnded);
         }
     }
 
-    fn tell_others(&mut self, message: &Message) {
+    fn broadcast_standby(&mut self, message: &Message) {
         for other in self.cluster.peers.ids(Role::holds_data) {
             self.send(other, message.clone());
         }
@@ -219,7 +219,7 @@ impl Engine {
         if self.now >= standby.announce_at {
             standby.announce_at = self.now.plus_ms(self.config.election_timeout_ms);
             let released = standby.released.iter().copied().collect();
-            self.tell_others(&Message::StandbyHolding(released));
+            self.broadcast_standby(&Message::StandbyHolding(released));
         }
     }
 }

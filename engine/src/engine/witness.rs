@@ -72,7 +72,7 @@ impl Engine {
             probe!("witness_adopted_roster");
             self.checkpoints.version_is(self.state.cluster_version());
             self.checkpoints.wanted(1);
-            self.tell_members();
+            self.publish_members();
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ fn anybody(cluster: &Cluster, random: &mut Random) -> u64 {
 }
 
 /// Requests a random membership change, or starts the members that were added.
-fn come_or_go(cluster: &mut Cluster, random: &mut Random) {
+fn random_membership_change(cluster: &mut Cluster, random: &mut Random) {
     let id = anybody(cluster, random);
     let Some(engine) = &cluster.node(id).member.engine else { return };
     let known: Vec<u64> = engine.state().members().keys().map(|member| member.0).collect();
@@ -149,7 +149,7 @@ fn start_new(cluster: &mut Cluster, from: u64) {
     }
 }
 
-fn live_through(seed: u64, comes_and_goes: bool) -> usize {
+fn run_seed(seed: u64, changes_members: bool) -> usize {
     let mut random = Random::new(seed);
     let (mut cluster, mut clients) = (Cluster::default(), Clients::default());
     let knobs = |config: &mut crate::config::Config| {
@@ -160,8 +160,8 @@ fn live_through(seed: u64, comes_and_goes: bool) -> usize {
     };
     cluster.create(MEMBERS, knobs);
     for number in 0..250 {
-        if comes_and_goes && random.below(6) == 0 {
-            come_or_go(&mut cluster, &mut random);
+        if changes_members && random.below(6) == 0 {
+            random_membership_change(&mut cluster, &mut random);
         }
         happen(&mut cluster, &mut clients, &mut random, number);
         clients.take_in(seed, &std::mem::take(&mut cluster.out));
@@ -196,12 +196,12 @@ fn live_through(seed: u64, comes_and_goes: bool) -> usize {
 
 #[test]
 fn random_faults_preserve_consistency() {
-    let answered: usize = (1..=60).map(|seed| live_through(seed, false)).sum();
+    let answered: usize = (1..=60).map(|seed| run_seed(seed, false)).sum();
     assert!(answered > 1000, "only {answered} requests were answered: nothing is tested");
 }
 
 #[test]
 fn random_membership_changes_preserve_consistency() {
-    let answered: usize = (1..=100).map(|seed| live_through(seed, true)).sum();
+    let answered: usize = (1..=100).map(|seed| run_seed(seed, true)).sum();
     assert!(answered > 1500, "only {answered} requests were answered: nothing is tested");
 }

@@ -258,7 +258,7 @@ impl Cluster {
             written.iter().for_each(|write| self.say(&format!("{id} writes {write}")));
         }
         self.print_replies(id, replies);
-        self.tell_watchers(id, &watch);
+        self.print_watch_responses(id, &watch);
         for change in tokens {
             self.say(&format!("{id} is told of tokens: {}", words::token(&change)));
         }
@@ -306,7 +306,7 @@ impl Cluster {
         }
     }
 
-    fn tell_watchers(&mut self, id: u64, watch: &WatchEffects) {
+    fn print_watch_responses(&mut self, id: u64, watch: &WatchEffects) {
         for (stream, response) in &watch.responses {
             self.say(&format!("{id}~{}: {}", stream.0, words::watch(response, &watch.batches)));
             let bytes = response.size_bytes(&watch.batches);

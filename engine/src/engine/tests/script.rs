@@ -21,7 +21,7 @@ impl Cluster {
         if self.perform_request(command)? || self.change_members(command) || self.perform_watch(command) {
             return Ok(());
         }
-        self.perform_on_world(command)
+        self.perform_environment(command)
     }
 
     /// Executes the command if it is a client request.
@@ -182,10 +182,10 @@ impl Cluster {
 
     /// Executes the commands that control the environment: processes, disks, the network and time.
     #[expect(clippy::too_many_lines, reason = "one arm for each verb")]
-    fn perform_on_world(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
+    fn perform_environment(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         match command {
             Command::Cluster { members, leader, .. } => {
-                self.create(*members, |config| turn_knobs(config, command));
+                self.create(*members, |config| apply_options(config, command));
                 if leader.unwrap_or(true) {
                     while !self.engine(1).status().is_leader {
                         self.pass(100, Some(1))?;
@@ -377,7 +377,7 @@ fn peer_url(member: u64) -> String {
     format!("http://m{member}:2380")
 }
 
-fn turn_knobs(config: &mut Config, command: &Command) {
+fn apply_options(config: &mut Config, command: &Command) {
     let Command::Cluster {
         entry_bytes,
         entry_commands,
