@@ -1,5 +1,5 @@
-//! Seeded bugs: known bugs, written as patches of the engine and the member (`sim/seeded-bugs/edits`), that the simulator
-//! must find. One that it misses shows a gap in its faults, workloads or checkers.
+//! Seeded bugs: known bugs, written as patches of the engine and the member (`sim/seeded-bugs/edits`), that
+//! the simulator must find. One that it misses shows a gap in its faults, workloads or checkers.
 //!
 //! Every build can list them. Only the build that `detcd-sim bugs` makes contains them.
 

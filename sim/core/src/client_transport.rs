@@ -76,7 +76,8 @@ impl Loss {
     /// Returns the outcome that a member's error implies.
     pub fn of(error: RequestError) -> Loss {
         match error {
-            // Returned before anything is proposed. A keepalive may still have renewed its lease, which no checker excludes.
+            // Returned before anything is proposed. A keepalive may still have renewed its lease, which no
+            // checker excludes.
             RequestError::NoLeader | RequestError::NotSupportedForLearner => Loss::NotDone,
             RequestError::TooManyRequests => Loss::SentAway,
             RequestError::NotLeader

@@ -109,7 +109,8 @@ struct Slot {
     is_salvaged: bool,
     /// Its volume belonged to a member of the cluster before a restore.
     is_survivor: bool,
-    /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any reason.
+    /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any
+    /// reason.
     is_unchecked: bool,
     /// An operator may run `detcd recover` on it, which can move it to another cluster.
     is_recoverable: bool,

@@ -1,7 +1,8 @@
 //! Regression cases: each exposed a bug that has been fixed.
 //!
-//! A case stores settings and faults, not every scheduling decision, so unrelated changes can steer it away from the
-//! bug. Each case therefore names a probe that it must reach. If it no longer does, its variants are searched.
+//! A case stores settings and faults, not every scheduling decision, so unrelated changes can steer it away
+//! from the bug. Each case therefore names a probe that it must reach. If it no longer does, its variants are
+//! searched.
 
 use crate::case::Case;
 use crate::runner::{Failure, run_case};
@@ -29,8 +30,8 @@ pub fn files() -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Checks that a regression case or one of its variants reaches its probe, and that none fails on the way. A case with a
-/// seeded bug must fail instead.
+/// Checks that a regression case or one of its variants reaches its probe, and that none fails on the way. A
+/// case with a seeded bug must fail instead.
 ///
 /// # Errors
 /// Describes the mismatch. A failed run is reported with its seed, for `replay --seed`.

@@ -95,7 +95,8 @@ pub struct StreamLog {
 /// A conclusion that a client draws from several responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The client wrote while its key was the oldest under a prefix, and compared the fence in that transaction.
+    /// The client wrote while its key was the oldest under a prefix, and compared the fence in that
+    /// transaction.
     FencedWrite {
         /// The prefix of all contenders' keys.
         prefix: Bytes,
@@ -115,8 +116,8 @@ pub enum Claim {
     },
 }
 
-/// A successful response of the Lock or Election service. `fence` is the create revision of the caller's key, and
-/// `revision` is from the response header.
+/// A successful response of the Lock or Election service. `fence` is the create revision of the caller's key,
+/// and `revision` is from the response header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceResult {
     Locked {
@@ -186,7 +187,7 @@ pub struct ClientCounts {
 }
 
 impl ClientCounts {
-    /// All requests.
+    /// Returns the total number of requests.
     pub fn calls(&self) -> usize {
         let ClientCounts { done, refused, not_done, unknown, streams: _, responses: _ } = self;
         done + refused + not_done + unknown

@@ -52,7 +52,7 @@ fn is_notable(event: &Event) -> bool {
         Shape::Sent(_) => false,
         Shape::Received(_) => !what.contains(": Heartbeat"),
         Shape::Point if what.starts_with("disk ") => what.starts_with("disk fails"),
-        // The bytes of a write.
+        // Omit the events that record the bytes of a write.
         Shape::Point => !what.starts_with("at "),
         Shape::Begins(_) | Shape::Ends(_) => true,
     }

@@ -6,8 +6,8 @@
 //! responses, and `check` the checkers. `run` ties these together. The same seed gives the same run, which
 //! `trace` verifies.
 //!
-//! Members do not use madsim's network and disk: its TCP reports a crash across a partition, and its disk loses nothing.
-//! Only gRPC clients (`served`) use its network.
+//! Members do not use madsim's network and disk: its TCP reports a crash across a partition, and its disk
+//! loses nothing. Only gRPC clients (`served`) use its network.
 //!
 //! Programs depend on `detcd-sim`, which re-exports the stable part of this crate.
 #![cfg(any(madsim, doc))]

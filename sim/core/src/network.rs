@@ -48,7 +48,8 @@ struct State {
     profile: NetworkProfile,
     /// The random stream for draws that are not tied to a frame.
     stream: Stream,
-    /// One for each link and kind of frame, so that an extra frame does not change the fate of all later ones.
+    /// One for each link and kind of frame, so that an extra frame does not change the fate of all later
+    /// ones.
     frame_streams: BTreeMap<Flow, Stream>,
     frame_seed: Seed,
     trace: Trace,
@@ -312,7 +313,8 @@ impl Network {
         self.link(from, to, |link| link.cut_until = link.cut_until.max(until));
     }
 
-    /// One direction drops full-sized packets. The transport's padded ping then fails, and it closes both after `noticed_after`.
+    /// One direction drops full-sized packets. The transport's padded ping then fails, and it closes both
+    /// after `noticed_after`.
     pub(crate) fn drop_large_packets(&self, from: MemberId, to: MemberId, noticed_after: Duration) {
         self.link(from, to, |link| link.frame_bytes_max = SMALL_PACKET_BYTES);
         let network = self.clone();

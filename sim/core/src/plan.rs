@@ -4,8 +4,8 @@
 //! others. Each is drawn from its own stream, named by its class and its ordinal in the class, so adding a
 //! class or removing a fault does not change it.
 //!
-//! Faults are drawn independently of each other and of the cluster's features, so they can add up to more than it survives.
-//! `run::tolerance` then waives progress, and only that.
+//! Faults are drawn independently of each other and of the cluster's features, so they can add up to more
+//! than it survives. `run::tolerance` then waives progress, and only that.
 
 mod class;
 mod draw;
@@ -45,7 +45,8 @@ pub struct Plan {
     pub liveness: Liveness,
 }
 
-/// Extends the first old image to the whole cluster, as when all machines are restored from one set of disk snapshots.
+/// Extends the first old image to the whole cluster, as when all machines are restored from one set of disk
+/// snapshots.
 fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<PlannedFault> {
     let first = faults.iter().find_map(|planned| match planned.fault {
         Fault::Forget { member, loss: Loss::OldImage, span_ms, .. } => Some((planned.at_ms, member, span_ms)),

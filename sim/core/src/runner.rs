@@ -134,8 +134,8 @@ impl Simulator {
         }
     }
 
-    /// Ends all tasks; `kill_nodes` must kill the nodes that the run created. Otherwise a sleeping task and its timer would
-    /// keep each other alive.
+    /// Ends all tasks; `kill_nodes` must kill the nodes that the run created. Otherwise a sleeping task and
+    /// its timer would keep each other alive.
     pub fn clear(self, kill_nodes: impl FnOnce()) {
         // A task may panic again for the same reason that the run failed.
         let _ = catch_unwind(AssertUnwindSafe(|| {
@@ -172,7 +172,8 @@ fn capture_panics() {
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if IN_RUN.get() {
-                // The process is about to abort. Unlike `eprintln!`, this bypasses the test harness's capture.
+                // The process is about to abort. Unlike `eprintln!`, this bypasses the test harness's
+                // capture.
                 if info.payload().downcast_ref() == Some(&"panic in a destructor during cleanup") {
                     let (thread, first) = (std::thread::current(), take_panic().unwrap_or_default());
                     let text = format!(

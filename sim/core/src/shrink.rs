@@ -29,11 +29,11 @@ pub struct Shrinker<'a> {
 /// The size of a case, and the number of runs spent on shrinking it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// Faults planned.
+    /// The number of planned faults.
     pub faults: usize,
-    /// Members.
+    /// The number of members.
     pub members: usize,
-    /// Clients.
+    /// The number of clients.
     pub clients: usize,
     /// The maximum number of calls per client during the faults; `None` for no limit.
     pub calls_max: Option<u64>,

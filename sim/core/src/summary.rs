@@ -61,7 +61,7 @@ impl Summary<'_> {
         for planned in &self.case.swarm.plan.faults {
             let (done, all) = kinds.entry(planned.fault.name()).or_default();
             *all += 1;
-            // They are injected in the order of the plan.
+            // Faults are injected in plan order.
             let what = format!("{:?}", planned.fault);
             *done += usize::from(injected.next_if(|event| event.what == what).is_some());
         }

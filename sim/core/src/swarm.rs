@@ -167,8 +167,8 @@ impl Swarm {
         self.small_sizes.contains(&SizeGroup::CatchUpEntries)
     }
 
-    /// `--memory-budget-bytes`. If clients free space, it is so small that the index outgrows it and large reads are
-    /// rejected. Otherwise it only sizes the buffers and the cache.
+    /// `--memory-budget-bytes`. If clients free space, it is so small that the index outgrows it and large
+    /// reads are rejected. Otherwise it only sizes the buffers and the cache.
     pub(crate) fn memory_budget_bytes(&self) -> Option<u64> {
         let kibibytes = if self.load.frees_space { [6, 24, 192] } else { [8 * 1024, 16 * 1024, 256 * 1024] };
         let budget_bytes = 1024 * self.seed.stream("swarm/memory").pick(&kibibytes);
@@ -221,7 +221,8 @@ fn older_peer(seed: Seed, members: usize) -> Option<usize> {
     (members > 1 && stream.happens(120_000)).then(|| stream.index(members))
 }
 
-/// Some runs have enough keys to split nodes of the shipped size, and some have values that span disk blocks and chunks.
+/// Some runs have enough keys to split nodes of the shipped size, and some have values that span disk blocks
+/// and chunks.
 fn enlarge(seed: Seed, load: &mut Load) {
     let mut stream = seed.stream("swarm/large data");
     if stream.happens(100_000) {

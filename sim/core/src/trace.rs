@@ -24,7 +24,7 @@ struct Inner {
     room: Vec<u8>,
 }
 
-/// What a trace keeps besides its hash.
+/// The data that a trace keeps besides its hash.
 enum Memory {
     Nothing,
     /// Every event, printed as it happens and kept.

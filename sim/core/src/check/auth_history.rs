@@ -223,7 +223,8 @@ impl Inner {
         if index <= self.applied {
             return;
         }
-        // A restart reports only the last index of a streamed replay, and may be the first to apply the entries before it.
+        // A restart reports only the last index of a streamed replay, and may be the first to apply the
+        // entries before it.
         let unseen = std::mem::replace(&mut self.applied, index) + 1..=index;
         let entries: Vec<_> = self.logs.entry(place).or_default().extract_if(unseen, |_, _| true).collect();
         for (index, proposals) in entries {

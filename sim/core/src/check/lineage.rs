@@ -1,6 +1,8 @@
-//! I34: no member replaces committed data that it has found on its disk, unless the replacement descends from it.
+//! I34: no member replaces committed data that it has found on its disk, unless the replacement descends from
+//! it.
 //!
-//! This check is never waived. It follows the state hashes, and does not use the histories that the members compare.
+//! This check is never waived. It follows the state hashes, and does not use the histories that the members
+//! compare.
 
 use super::Promise;
 use crate::disk::VolumeId;

@@ -1,4 +1,5 @@
-//! The invariants. Each has a stable name, which case files contain, and a sentence that starts its failure message.
+//! The invariants. Each has a stable name, which case files contain, and a sentence that starts its failure
+//! message.
 
 use std::fmt::Display;
 

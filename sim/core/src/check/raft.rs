@@ -69,7 +69,8 @@ impl Raft {
         self.with(|inner| inner.note_voters(name, members));
     }
 
-    /// A member with a corrupt WAL may forget a failed candidacy after `term`: only that process counted its vote for itself.
+    /// A member with a corrupt WAL may forget a failed candidacy after `term`: only that process counted its
+    /// vote for itself.
     pub(super) fn forget_candidacies(&self, member: MemberId, name: &str, term: u64) {
         self.with(|Inner { votes, acknowledged, leaders, sent, .. }| {
             let has_failed = |of: u64| of > term && leaders.get(&of).is_none_or(|leader| leader != name);
@@ -233,8 +234,8 @@ impl Inner {
         None
     }
 
-    /// When a leader advances its commit index, a majority must have acknowledged that index in its term. The same turn may
-    /// apply a membership change, so a majority of the old or the new voters is enough.
+    /// When a leader advances its commit index, a majority must have acknowledged that index in its term. The
+    /// same turn may apply a membership change, so a majority of the old or the new voters is enough.
     fn commits_alone(&mut self, name: &str, effects: &Effects, status: &Status) -> Option<String> {
         if let Some(members) = &effects.members {
             self.note_voters(name, members);

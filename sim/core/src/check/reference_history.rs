@@ -1,4 +1,5 @@
-//! The event log by key: the value of every key at every revision. A read of a few keys does not visit the others.
+//! The event log by key: the value of every key at every revision. A read of a few keys does not visit the
+//! others.
 
 use super::event_log::Revision;
 use super::promise::Promise;

@@ -1,8 +1,8 @@
 //! Invariants of the Lock and Election services.
 //!
-//! The holder of a lock or an election at a revision is the oldest key under its prefix. There is one at most, and holders
-//! follow each other in the order of their create revisions. Mutual exclusion and the fencing order therefore hold if every
-//! response names the holder at its revision.
+//! The holder of a lock or an election at a revision is the oldest key under its prefix. There is one at
+//! most, and holders follow each other in the order of their create revisions. Mutual exclusion and the
+//! fencing order therefore hold if every response names the holder at its revision.
 
 use super::promise::Promise;
 use super::reference_history::ReferenceHistory;
@@ -52,7 +52,8 @@ fn is_consistent(result: &ServiceResult, reference: &ReferenceHistory) -> bool {
             revision >= floor && leader_at(*revision).as_ref() == Some(leader)
         }
         ServiceResult::Observed(leaders) => {
-            // A value that was read is current at the header's revision; one from a watch event is current at its own.
+            // A value that was read is current at the header's revision; one from a watch event is current at
+            // its own.
             let did_lead = |(revision, kv): &(i64, KeyValue)| {
                 [*revision, kv.mod_revision].into_iter().any(|at| leader_at(at).as_ref() == Some(kv))
             };

@@ -32,7 +32,7 @@ pub(super) fn check_frame(message: &PeerMessage) {
         body if message.exceeds_witness_role() => {
             panic!("{}", Promise::WitnessNeverLeads.broken(format!("it sent {body:?}")))
         }
-        // Independent of the product's rule above.
+        // Check this independently of the engine's own rule above.
         PeerBody::Raft(raft) if message.from.is_witness() => {
             let campaigns = matches!(raft.kind, RaftMessageKind::PreVote | RaftMessageKind::Vote);
             assert!(!campaigns, "{}", Promise::WitnessNeverLeads.broken(format!("it sent {raft:?}")));

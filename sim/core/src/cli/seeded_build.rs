@@ -1,7 +1,7 @@
 //! Builds the simulator a second time, with the seeded bugs, and passes the command line on to that build.
 //!
-//! The patches are applied to copies of the sources in the target directory, and a rustc wrapper substitutes the copies.
-//! Manifests and third-party crates are shared with the ordinary build.
+//! The patches are applied to copies of the sources in the target directory, and a rustc wrapper substitutes
+//! the copies. Manifests and third-party crates are shared with the ordinary build.
 
 use crate::bugs;
 use detcd_source_edits::copy;
@@ -32,8 +32,9 @@ fn build() -> Result<PathBuf, String> {
     let target = super::target_directory();
     let sources = target.join("seeded-bugs");
     patch(root, &sources)?;
-    // Select packages as the ordinary build of this profile does, or cargo resolves other features and rebuilds the
-    // dependencies: debug builds come from `cargo test`, release builds from `cargo run -p detcd-sim`.
+    // Select packages as the ordinary build of this profile does, or cargo resolves other features and
+    // rebuilds the dependencies: debug builds come from `cargo test`, release builds from `cargo run -p
+    // detcd-sim`.
     let (profile, selection): (_, &[&str]) = match env!("PROFILE") == "debug" {
         true => ("debug", &["--workspace", "--profile", "test"]),
         false => ("release", &["--release", "--package", "detcd-sim"]),

@@ -1,4 +1,5 @@
-//! A client with a user name. Like etcd's clients, it logs in when a member rejects its token, and repeats the call.
+//! A client with a user name. Like etcd's clients, it logs in when a member rejects its token, and repeats
+//! the call.
 
 use super::grpc::Services;
 use super::{CallMetadata, ClientTransport, Loss, WatchFeed};

@@ -1,5 +1,5 @@
-//! Calls into the main loop of a simulated member, with a delay of a few milliseconds. Watch events are encoded as for
-//! gRPC, and are decoded here.
+//! Calls into the main loop of a simulated member, with a delay of a few milliseconds. Watch events are
+//! encoded as for gRPC, and are decoded here.
 
 use super::{CallMetadata, ClientTransport, Loss, WatchFeed};
 use crate::cluster::Cluster;

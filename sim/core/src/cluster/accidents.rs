@@ -1,4 +1,5 @@
-//! Accidents with volumes and disk images. A machine has one at a time, and each is undone when the faults end.
+//! Accidents with volumes and disk images. A machine has one at a time, and each is undone when the faults
+//! end.
 
 use super::Cluster;
 use crate::clock::simulated_now;
@@ -32,7 +33,8 @@ pub(super) enum Accident {
 }
 
 impl Cluster {
-    /// The machine loses power and its disk. It starts again with an empty one after `delay`, or when the faults end.
+    /// The machine loses power and its disk. It starts again with an empty one after `delay`, or when the
+    /// faults end.
     pub(crate) async fn lose_disk(self, place: usize, delay: Option<Duration>) {
         self.wipe(place);
         let Some(delay) = delay else { return };

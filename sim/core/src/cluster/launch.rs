@@ -267,7 +267,8 @@ fn machine_name(place: usize) -> String {
     format!("machine-{place}")
 }
 
-/// The server keeps the old files. Here they are removed, so that no later fault mistakes them for the member's.
+/// The server keeps the old files. Here they are removed, so that no later fault mistakes them for the
+/// member's.
 async fn set_aside(disk: &dyn Disk) -> Result<(), DiskError> {
     let dir = Path::new(DATA_DIR);
     let failed = |cause| DiskError { operation: "set aside", path: dir.to_owned(), cause };

@@ -44,7 +44,7 @@ pub(crate) enum Command<'a> {
     Rejoin,
 }
 
-/// When a command is killed.
+/// Describes when and how a command is killed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Interruption {
     /// Whether the operations are counted from when the new directory is complete, instead of from its

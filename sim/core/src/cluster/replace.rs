@@ -115,8 +115,8 @@ impl Cluster {
         let twice_each = (0..self.data_members()).flat_map(|place| [place, place]);
         for (place, request) in twice_each.cycle().zip(asks.iter().cycle()) {
             let Some(member) = voter_at(place) else {
-                // A voter that restarts without a quorum keeps its client port closed. The operator then starts the new member,
-                // which finds itself through the peer port.
+                // A voter that restarts without a quorum keeps its client port closed. The operator then
+                // starts the new member, which finds itself through the peer port.
                 if matches!(change, MembershipChange::Add { .. })
                     && (0..self.data_members()).all(|place| voter_at(place).is_none())
                     && is_made(&change, self.0.agreement.membership().newest())

@@ -1,7 +1,8 @@
 //! The simulated file system of one disk. Every file and directory has a live and a durable state.
 //!
-//! A directory's changes become durable when it is synced. A crash before that keeps any subset of them, applied in
-//! their order; a rename is one change. A rename between directories becomes durable as a whole, when either is synced.
+//! A directory's changes become durable when it is synced. A crash before that keeps any subset of them,
+//! applied in their order; a rename is one change. A rename between directories becomes durable as a whole,
+//! when either is synced.
 
 use super::image::{Image, Survival, SyncPoint};
 use crate::random::Stream;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The unit of atomic writes.
 pub(super) const SECTOR: usize = 512;
 
-/// One file.
+/// The contents of one file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     /// The contents that reads return.

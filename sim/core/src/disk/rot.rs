@@ -53,8 +53,8 @@ impl Flaw {
 }
 
 impl Machine {
-    /// Overwrites the last records together with their closing record. Only a clean stop makes that detectable.
-    /// Returns whether there is a WAL.
+    /// Overwrites the last records together with their closing record. Only a clean stop makes that
+    /// detectable. Returns whether there is a WAL.
     pub(crate) fn overwrite_wal_tail(&self, size_bytes: usize, filler: u8) -> bool {
         let mut state = self.lock();
         let Some(path) = state.filesystem.with_extension("wal").into_iter().max() else { return false };
@@ -210,7 +210,8 @@ impl State {
 }
 
 impl SimFilesystem {
-    /// A new directory's first batch needs no closing record: without it, the WAL does not match the snapshot.
+    /// A new directory's first batch needs no closing record: without it, the WAL does not match the
+    /// snapshot.
     pub(super) fn expose_first_batch(&mut self, wal: &Path) {
         for name in self.list(wal).unwrap_or_default() {
             if let Ok(image) = self.open(&wal.join(name)).and_then(|inode| self.file(inode)) {

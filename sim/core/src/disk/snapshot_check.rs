@@ -1,5 +1,5 @@
-//! Checks that a snapshot is readable when it gets its name. A member silently falls back to an older snapshot if the newest
-//! is corrupt, so no other checker notices a badly written one.
+//! Checks that a snapshot is readable when it gets its name. A member silently falls back to an older
+//! snapshot if the newest is corrupt, so no other checker notices a badly written one.
 
 use super::faults::is_snapshot;
 use super::{Machine, State};
@@ -27,7 +27,8 @@ impl Machine {
 }
 
 impl Machine {
-    /// The value files and index runs that no manifest in this directory names. Empty if a manifest is corrupt.
+    /// The value files and index runs that no manifest in this directory names. Empty if a manifest is
+    /// corrupt.
     pub(crate) fn unnamed_files(&self, snap_dir: &Path) -> Vec<String> {
         let mut unnamed = self.names(&snap_dir.with_file_name("values"));
         for name in self.names(snap_dir).iter().filter(|name| name.ends_with(".snap")) {

@@ -1,5 +1,5 @@
-//! The cache of earlier searches: for each bug, a shrunk case (`corpus/bugs/BUG.json`) and the seed that found it
-//! (`corpus/bugs/hunts.json`). `mutants --write` writes both, `bugs --write` only stale cases. A
+//! The cache of earlier searches: for each bug, a shrunk case (`corpus/bugs/BUG.json`) and the seed that
+//! found it (`corpus/bugs/hunts.json`). `mutants --write` writes both, `bugs --write` only stale cases. A
 //! stale entry costs time but fails nothing.
 
 use super::{FIRST_SEED, Hunt, hunt, search_variants};
@@ -131,7 +131,8 @@ pub(crate) enum FoundBy {
     RandomSeed(u64),
 }
 
-/// Searches for a bug, cheapest first: its saved case, that case's variants, then random seeds within its budget.
+/// Searches for a bug, cheapest first: its saved case, that case's variants, then random seeds within its
+/// budget.
 pub(crate) fn find(bug: &'static Bug, hunts: &Hunts) -> Result<FoundBy, String> {
     let path = plan_path(bug);
     if path.exists() {
@@ -172,7 +173,8 @@ pub fn check(bug: &'static Bug) -> Result<(), String> {
     find(bug, &Hunts::load()?).map(drop)
 }
 
-/// The first seed that finds a bug, from the cached one on and within the bug's budget. `None` if no seed is cached.
+/// The first seed that finds a bug, from the cached one on and within the bug's budget. `None` if no seed is
+/// cached.
 ///
 /// # Errors
 /// No seed finds it.

@@ -382,7 +382,7 @@ impl Fault {
         matches!(self, Fault::Rot { .. } | Fault::DamageMemory { .. })
     }
 
-    /// The members it names.
+    /// Returns the members that the fault names.
     pub fn members(&self) -> Vec<usize> {
         match self {
             Fault::KillAll { .. }

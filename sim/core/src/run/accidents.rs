@@ -1,5 +1,6 @@
-//! The last phase of some runs: an accident with directories that needs a second installation or a spare machine. Each scenario
-//! founds its own clusters. The misplaced directory must not serve, and the intact majority must continue without an alarm.
+//! The last phase of some runs: an accident with directories that needs a second installation or a spare
+//! machine. Each scenario founds its own clusters. The misplaced directory must not serve, and the intact
+//! majority must continue without an alarm.
 
 use super::{Run, RunHandles};
 use crate::case::Case;
@@ -182,7 +183,8 @@ impl<'a> Scenario<'a> {
         run.write((place + 1) % members).await
     }
 
-    /// A minority that is cut off reaches the copy through the fallback connection, and would have a quorum with it.
+    /// A minority that is cut off reaches the copy through the fallback connection, and would have a quorum
+    /// with it.
     async fn copy_runs_at_an_unlisted_address(&mut self) -> Result<(), String> {
         let (members, spare) = (self.members, self.members);
         let run = self.used_cluster(members + 1, members).await?;

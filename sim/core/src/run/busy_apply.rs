@@ -1,5 +1,5 @@
-//! A revoke that takes several TTLs to apply, on a healthy cluster after the main checks. Leases that are renewed
-//! meanwhile must survive, and readers must see all of the revoked lease's keys or none.
+//! A revoke that takes several TTLs to apply, on a healthy cluster after the main checks. Leases that are
+//! renewed meanwhile must survive, and readers must see all of the revoked lease's keys or none.
 
 use super::Run;
 use crate::check::Promise;

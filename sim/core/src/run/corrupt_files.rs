@@ -1,5 +1,5 @@
-//! A last phase: files that a start needs are corrupt or unreadable on several members at once. No data is lost on all of
-//! them, so every member must start again without an operator.
+//! A last phase: files that a start needs are corrupt or unreadable on several members at once. No data is
+//! lost on all of them, so every member must start again without an operator.
 
 use super::Run;
 use super::corruption::{KEYS, value};

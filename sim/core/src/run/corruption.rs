@@ -1,7 +1,7 @@
 //! Corrupt values, which the members must repair without an operator.
 //!
-//! In some runs, the value files of one member rot during all the other faults. Others have a last phase in which
-//! different values are corrupt or unreadable on each member; no request may fail in that.
+//! In some runs, the value files of one member rot during all the other faults. Others have a last phase in
+//! which different values are corrupt or unreadable on each member; no request may fail in that.
 
 use super::Run;
 use crate::check::Promise;

@@ -1,4 +1,5 @@
-//! A last phase: the disks or the memory budgets of all members fill up. After the documented remedy, a put must succeed.
+//! A last phase: the disks or the memory budgets of all members fill up. After the documented remedy, a put
+//! must succeed.
 //!
 //! The sizes are those of a member with a 1 GiB budget and a 360 MiB volume, divided by 1024.
 
@@ -108,7 +109,8 @@ impl Run {
             .broken(format!("{puts_max} puts exceeded a limit, and none was rejected for that")))
     }
 
-    /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy is more space.
+    /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy
+    /// is more space.
     async fn rescue_stuck_members(&self, rescued: &mut BTreeSet<usize>) -> Result<(), String> {
         let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
         sleep(CATCH_UP_TIME).await;

@@ -1,5 +1,5 @@
-//! The end of a run whose last member was salvaged, and so has no peer. It must replace files that are removed while it
-//! runs, and a lost WAL entry must cost only its own write.
+//! The end of a run whose last member was salvaged, and so has no peer. It must replace files that are
+//! removed while it runs, and a lost WAL entry must cost only its own write.
 
 use super::Run;
 use super::corruption::{KEYS, key, value};

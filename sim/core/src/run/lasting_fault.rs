@@ -1,5 +1,5 @@
-//! The last phase of a run: a fault that never ends, on a minority of the members or equally on all.
-//! Clients of the healthy members must see normal latency after a bounded outage, with a bounded number of elections.
+//! The last phase of a run: a fault that never ends, on a minority of the members or equally on all. Clients
+//! of the healthy members must see normal latency after a bounded outage, with a bounded number of elections.
 //!
 //! The disks and links are made steady first, so that any delay is caused by the fault.
 

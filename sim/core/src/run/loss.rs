@@ -1,6 +1,6 @@
-//! A last phase: the same value is corrupt on every member. Reads of it must fail with a final error, and after the
-//! documented remedy a put must succeed, with all other values intact. A salvage with a backup must lose nothing, even if an
-//! index run is gone too.
+//! A last phase: the same value is corrupt on every member. Reads of it must fail with a final error, and
+//! after the documented remedy a put must succeed, with all other values intact. A salvage with a backup must
+//! lose nothing, even if an index run is gone too.
 
 use super::Run;
 use super::corruption::{KEYS, key, value};
@@ -72,7 +72,8 @@ impl Run {
             // A member still has it in a write buffer.
             Ok(_) => return self.must_read(place, LOST).await.map(|()| true),
             Err(RequestError::Corrupt) => false,
-            // Its entry blocks apply, unless the leader has tried to evaluate the compare before proposing it.
+            // Its entry blocks apply, unless the leader has tried to evaluate the compare before proposing
+            // it.
             Err(RequestError::Timeout | RequestError::TimeoutLeaderFailed) if salvages => {
                 !self.swarm.small_sizes.contains(&SizeGroup::Compares)
                     || member.status().last_index > member.status().applied

@@ -1,4 +1,5 @@
-//! A last phase: one member gets a higher `--leader-priority`. It must lead while it is healthy, and cause few elections otherwise.
+//! A last phase: one member gets a higher `--leader-priority`. It must lead while it is healthy, and cause
+//! few elections otherwise.
 
 use super::Run;
 use crate::check::Promise;

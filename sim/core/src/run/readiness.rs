@@ -27,7 +27,8 @@ impl Run {
         try_join_all((0..self.cluster.data_members()).map(check)).await.map(drop)
     }
 
-    /// The connection that carries writes can be stuck on a large packet, while heartbeats and reads use another one.
+    /// The connection that carries writes can be stuck on a large packet, while heartbeats and reads use
+    /// another one.
     pub(super) async fn lost_forwards_are_noticed(&self, leader: usize) -> Result<(), String> {
         let [from, to] =
             [(leader + 1) % self.cluster.data_members(), leader].map(|place| self.cluster.id(place));

@@ -1,6 +1,6 @@
-//! The last phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The commands run beside
-//! a live quorum, on a stale member, on two members, twice, and with an old backup, and they are killed at any step. So are
-//! `detcd restore`, `detcd convert` and an automatic rejoin.
+//! The last phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The
+//! commands run beside a live quorum, on a stale member, on two members, twice, and with an old backup, and
+//! they are killed at any step. So are `detcd restore`, `detcd convert` and an automatic rejoin.
 
 use super::accidents::Scenario;
 use super::{Run, RunHandles};
@@ -226,7 +226,8 @@ impl Operator {
         }
     }
 
-    /// Repeats a command until it has finished. Some attempts are killed, and the machine may start in between.
+    /// Repeats a command until it has finished. Some attempts are killed, and the machine may start in
+    /// between.
     async fn succeeds(&mut self, place: usize, invocation: Invocation<'_>) -> Result<(), String> {
         let (cluster, machine) = (self.run.cluster.clone(), self.run.cluster.machine(place));
         let old = machine.files(Path::new("/data/member"));

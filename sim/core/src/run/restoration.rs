@@ -1,8 +1,8 @@
 //! Restores a new cluster from the last saved backup, while its machines fail during startup. The cluster
 //! must have the saved data at every readable revision, expire its leases, and accept new writes.
 //!
-//! In some runs the file is restored on one machine only, and the others start empty with the old cluster's flags. One of
-//! those may still have its old volume.
+//! In some runs the file is restored on one machine only, and the others start empty with the old cluster's
+//! flags. One of those may still have its old volume.
 
 use super::Run;
 use crate::check::reference_history::ReferenceHistory;

@@ -1,5 +1,6 @@
-//! A last phase: a member needs a snapshot that does not fit in memory beside its own index, so it restarts and fetches the state.
-//! It must catch up during writes, even if it or the leader crashes meanwhile, and must not keep restarting.
+//! A last phase: a member needs a snapshot that does not fit in memory beside its own index, so it restarts
+//! and fetches the state. It must catch up during writes, even if it or the leader crashes meanwhile, and
+//! must not keep restarting.
 
 use super::Run;
 use crate::check::Promise;

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 /// After healing, every client must be served within this many election timeouts plus this duration.
 const RECOVERY: (u32, Duration) = (20, Duration::from_secs(15));
-/// Extra time for a cluster that serves a few commands a second at best, so that most calls with a timeout of 500 ms fail. Either
-/// no member that can lead batches commands, or a minority stays failed and the other disks are slow enough to depose leaders.
+/// Extra time for a cluster that serves a few commands a second at best, so that most calls with a timeout of
+/// 500 ms fail. Either no member that can lead batches commands, or a minority stays failed and the other
+/// disks are slow enough to depose leaders.
 const SLOW_SERVICE: Duration = Duration::from_secs(60);
 /// An entry limit up to this size leaves no room for a second command.
 const LONE_ENTRY_BYTES: usize = 256;

@@ -1,4 +1,5 @@
-//! The only waiver of progress: the faults of a run, which are drawn independently, may add up to more than a cluster survives.
+//! The only waiver of progress: the faults of a run, which are drawn independently, may add up to more than a
+//! cluster survives.
 //!
 //! The decision is based on the damage that the faults have done, not on the health that members report.
 
@@ -80,7 +81,8 @@ fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -
 }
 
 impl Run {
-    /// Returns whether `wait` has failed because the cluster cannot make progress. Any other failure is an error.
+    /// Returns whether `wait` has failed because the cluster cannot make progress. Any other failure is an
+    /// error.
     ///
     /// `failed` are the machines that the liveness phase keeps down or cut off.
     pub(super) async fn is_waived(

@@ -53,7 +53,8 @@ impl Run {
         places().try_for_each(|place| self.conflict_is_reported(place, read.iter().map(|(place, ..)| *place)))
     }
 
-    /// The other side writes more entries than it lacks, and the real volumes return in turn. `check::lineage` observes the result.
+    /// The other side writes more entries than it lacks, and the real volumes return in turn.
+    /// `check::lineage` observes the result.
     async fn real_volumes_return(&self) {
         let places = || 0..self.cluster.data_members();
         for place in places() {

@@ -1,4 +1,5 @@
-//! Compares a member's users and roles with the reference. State hashes only compare the members with each other.
+//! Compares a member's users and roles with the reference. State hashes only compare the members with each
+//! other.
 
 use super::Run;
 use crate::check::{Promise, conversion};

@@ -1,11 +1,11 @@
-//! Which of the engine's constants a run makes small (`detcd_engine::tunable!`). A run of a few seconds rarely reaches
-//! the shipped limits, so most runs lower them, but the shipped values are simulated too.
+//! Which of the engine's constants a run makes small (`detcd_engine::tunable!`). A run of a few seconds
+//! rarely reaches the shipped limits, so most runs lower them, but the shipped values are simulated too.
 
 use crate::random::Seed;
 use detcd_engine::simulation::{self, Tunable};
 use serde::{Deserialize, Serialize};
 
-/// Runs with no small size at all, per million.
+/// The share of runs that use only shipped sizes, per million.
 const ALL_SHIPPED_PER_MILLION: u32 = 125_000;
 /// In the other runs, how often each group is small, per million.
 const SMALL_PER_MILLION: u32 = 800_000;
@@ -45,7 +45,8 @@ pub enum SizeGroup {
     Ranges,
     /// Members have a memory budget (`Swarm::memory_budget_bytes`).
     Memory,
-    /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are frequent.
+    /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are
+    /// frequent.
     CatchUpEntries,
     /// The leader evaluates all compares before it proposes them, a few keys at a time.
     Compares,

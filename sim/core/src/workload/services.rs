@@ -1,8 +1,9 @@
-//! Clients of the Lock and Election services, in runs that serve gRPC. They share their prefixes with the client-side
-//! recipes of `fencing`, so both kinds of client wait in one queue.
+//! Clients of the Lock and Election services, in runs that serve gRPC. They share their prefixes with the
+//! client-side recipes of `fencing`, so both kinds of client wait in one queue.
 //!
-//! The member writes on the client's behalf, and the client cannot see when. Each call therefore records the writes that
-//! it may cause as requests with an unknown outcome, and the usual checkers reject any other write.
+//! The member writes on the client's behalf, and the client cannot see when. Each call therefore records the
+//! writes that it may cause as requests with an unknown outcome, and the usual checkers reject any other
+//! write.
 
 use super::client::{Client, put};
 use super::fencing::{self, Kind, Place};

@@ -1,8 +1,10 @@
-//! The only waiver of safety: a loss that no protocol can detect (docs/disaster-recovery.md#volumes-and-disk-images).
+//! The only waiver of safety: a loss that no protocol can detect
+//! (docs/disaster-recovery.md#volumes-and-disk-images).
 //!
-//! A member that starts from another volume than its last one is *unaware* of what it has forgotten, until a leader proves the loss
-//! or brings it up to date. If it breaks one of its forgotten promises meanwhile, the history may fork. Every invariant holds up
-//! to that moment, and in every run that has no such moment. `proof_of_loss` keeps a member from staying unaware by ignoring a proof.
+//! A member that starts from another volume than its last one is *unaware* of what it has forgotten, until a
+//! leader proves the loss or brings it up to date. If it breaks one of its forgotten promises meanwhile, the
+//! history may fork. Every invariant holds up to that moment, and in every run that has no such moment.
+//! `proof_of_loss` keeps a member from staying unaware by ignoring a proof.
 
 use super::{Inner, Raft};
 use crate::check::Promise;

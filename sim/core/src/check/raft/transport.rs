@@ -33,7 +33,8 @@ impl<T> CheckedTransport<T> {
         CheckedTransport { disk: Some(disk), ..self }
     }
 
-    /// After a planned restart, the member may fetch a peer's state without a fault, but no values or entries.
+    /// After a planned restart, the member may fetch a peer's state without a fault, but no values or
+    /// entries.
     pub(crate) fn with_planned_restart(self, is_planned_restart: bool) -> CheckedTransport<T> {
         CheckedTransport { is_planned_restart, ..self }
     }

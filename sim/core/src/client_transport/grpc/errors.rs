@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 /// # Panics
 /// Panics if the status has an unknown `etcdserver:` message, or a known message with the wrong code.
 pub(super) fn refusal(status: &Status) -> Option<E> {
-    // etcd has no such error.
+    // The cutover gate's rejections are not etcd errors.
     if ["this cluster is a read-only shadow", "because of a cutover"]
         .iter()
         .any(|text| status.message().contains(text))

@@ -44,7 +44,7 @@ pub(super) fn record(kv: &wire::KeyValue) -> RecordRef {
     let header = RecordHeader {
         create_revision: kv.create_revision(),
         mod_revision: kv.mod_revision(),
-        // Not in the message.
+        // The wire format has no sub-revision.
         sub: 0,
         version: kv.version(),
         lease: LeaseId(kv.lease()),

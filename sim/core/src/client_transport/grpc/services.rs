@@ -18,7 +18,8 @@ use server_sim::pb::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// One call to the Lock or Election service of a member. Every result includes the revision of the response header.
+/// One call to the Lock or Election service of a member. Every result includes the revision of the response
+/// header.
 pub struct Services {
     pub(super) channel: Channel,
     pub(super) headers: Headers,
