@@ -24,7 +24,7 @@ const MEMBERS_MAX: usize = 9;
 /// How many variants of a saved case are searched.
 const VARIANTS: u64 = 300;
 /// The maximum number of saved files with the same base name.
-const ALIKE_MAX: u32 = 1000;
+const SAME_NAME_MAX: u32 = 1000;
 
 /// The description of one run. Random choices during the run come from the seed in `swarm`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +160,7 @@ impl Case {
 pub fn save_new(directory: &Path, name: &str, extension: &str, text: &str) -> Result<PathBuf, String> {
     let say = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
     std::fs::create_dir_all(directory).map_err(|error| say(directory, error))?;
-    for count in 1..=ALIKE_MAX {
+    for count in 1..=SAME_NAME_MAX {
         let suffix = if count == 1 { String::new() } else { format!("-{count}") };
         let path = directory.join(format!("{name}{suffix}.{extension}"));
         match OpenOptions::new().write(true).create_new(true).open(&path) {
@@ -172,7 +172,7 @@ pub fn save_new(directory: &Path, name: &str, extension: &str, text: &str) -> Re
             Err(error) => return Err(say(&path, error)),
         }
     }
-    Err(format!("{}: {ALIKE_MAX} files named {name} already exist", directory.display()))
+    Err(format!("{}: {SAME_NAME_MAX} files named {name} already exist", directory.display()))
 }
 
 #[cfg(test)]

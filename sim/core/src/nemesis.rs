@@ -70,7 +70,7 @@ pub fn heal(cluster: &Cluster) {
         }
         cluster.revive(place);
         if cluster.is_secluded(place) {
-            spawn(cluster.clone().memory_is_renewed(place));
+            spawn(cluster.clone().await_clean_memory(place));
         }
     }
 }
@@ -121,7 +121,7 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
         }
         Fault::FailDisk { member, operation, after } => {
             cluster.machine(member).fail(operation, after);
-            spawn(ends_when_its_log_fails(cluster.clone(), member));
+            spawn(check_exit_after_disk_error(cluster.clone(), member));
         }
         Fault::FullDisk { member, for_ms } => cluster.machine(member).fill(until(for_ms)),
         Fault::Rot { member, file, damage, at_per_million, kills } => {
@@ -306,9 +306,9 @@ async fn storm(cluster: Cluster, member: usize, operations: Vec<u64>) {
 }
 
 /// Checks that a member exits in time after a fatal disk error.
-async fn ends_when_its_log_fails(cluster: Cluster, member: usize) {
-    let looks_until = simulated_now() + 2 * ENDS_WITHIN;
-    while simulated_now() < looks_until {
+async fn check_exit_after_disk_error(cluster: Cluster, member: usize) {
+    let deadline = simulated_now() + 2 * ENDS_WITHIN;
+    while simulated_now() < deadline {
         sleep(Duration::from_secs(1)).await;
         let since = cluster.machine(member).must_end_since();
         let is_up = cluster.handle(member).is_some() && !cluster.machine(member).is_down();

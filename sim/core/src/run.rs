@@ -161,7 +161,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     };
     let ended_ms = u64::try_from(crate::clock::simulated_now().as_millis()).expect("a run is short");
     if ending == Ending::AtRest {
-        run.all_is_given_back().await?;
+        run.check_no_leaks().await?;
         run.verdict().await?;
         run.restore_or_last_phases(&handles).await?;
         run.accident_is_contained(&handles).await?;

@@ -18,7 +18,7 @@ use comfy_table::Table;
 use std::collections::BTreeMap;
 
 /// The number of fault kinds per line.
-const FAULTS_A_LINE: usize = 4;
+const FAULTS_PER_LINE: usize = 4;
 
 /// A run and its results.
 #[derive(Clone, Copy, Debug)]
@@ -68,10 +68,10 @@ impl Summary<'_> {
         let (done, all) = kinds.values().fold((0, 0), |sum, kind| (sum.0 + kind.0, sum.1 + kind.1));
         let mut table = Table::new();
         let kinds: Vec<_> = kinds.into_iter().collect();
-        for line in kinds.chunks(FAULTS_A_LINE) {
+        for line in kinds.chunks(FAULTS_PER_LINE) {
             table.add_row(line.iter().flat_map(|(name, (done, all))| [(*name).to_owned(), of(*done, *all)]));
         }
-        let table = table::render(table, &[Left, Right].repeat(FAULTS_A_LINE), "  ");
+        let table = table::render(table, &[Left, Right].repeat(FAULTS_PER_LINE), "  ");
         format!("faults: {}\n{table}", of(done, all))
     }
 

@@ -98,7 +98,7 @@ impl AuthHistory {
         for (index, _) in &effects.applied {
             inner.apply(place, *index, effects.members.as_deref());
         }
-        inner.states.member_has(place, status.applied, status.revision, crate::clock::simulated_now());
+        inner.states.record_applied(place, status.applied, status.revision, crate::clock::simulated_now());
     }
 
     /// Returns a copy of all states recorded so far.
@@ -146,7 +146,7 @@ impl AuthStates {
         }
     }
 
-    fn member_has(&mut self, place: usize, applied: u64, revision: i64, now: Duration) {
+    fn record_applied(&mut self, place: usize, applied: u64, revision: i64, now: Duration) {
         let states = self.states.partition_point(|state| state.index <= applied);
         let had = self.had.entry(place).or_default();
         if had.last().is_none_or(|before| (before.states, before.revision) != (states, revision)) {
@@ -168,16 +168,16 @@ impl AuthStates {
 
     /// Like `between`, for a call that reads the possibly stale state of member `place`.
     pub(super) fn at(&self, place: usize, since: Duration, until: Duration) -> Met<'_> {
-        self.met(self.had_by(place, since, until).iter())
+        self.met(self.applied_by(place, since, until).iter())
     }
 
     /// Like `at`, for a call that is authorized by any member that believes it is the leader.
     pub(super) fn at_any(&self, since: Duration, until: Duration) -> Met<'_> {
-        self.met(self.had.keys().flat_map(|place| self.had_by(*place, since, until)))
+        self.met(self.had.keys().flat_map(|place| self.applied_by(*place, since, until)))
     }
 
     /// Returns the applied states of member `place` between `since` and `until`.
-    fn had_by(&self, place: usize, since: Duration, until: Duration) -> &[Had] {
+    fn applied_by(&self, place: usize, since: Duration, until: Duration) -> &[Had] {
         let had = self.had.get(&place).map_or(&[][..], |had| had);
         let first = had.partition_point(|had| had.since < since).saturating_sub(1);
         let last = had.partition_point(|had| had.since <= until);

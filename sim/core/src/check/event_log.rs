@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// The delay before a reader reconnects to a member that is down. Also scales its poll for the end of the
 /// run.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One revision of the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
     let mut next = 1;
     while !phase.has_ended() {
         let Some(mut feed) = transport.watch(member, CallMetadata::default()).await else {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         };
         feed.send(WatchInput::Create(WatchCreate {
@@ -142,7 +142,7 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
             fragment: false,
         }));
         while !phase.has_ended() {
-            match timeout(LOOK * 10, feed.next()).await {
+            match timeout(POLL_INTERVAL * 10, feed.next()).await {
                 Err(_) => {}
                 Ok(Some(WatchResponse::Events { events, .. })) => next = record(member, &event_log, events),
                 Ok(Some(WatchResponse::Compacted { compact_revision, .. })) => {

@@ -75,7 +75,7 @@ pub fn check(
             lasted(*id, lease, at, &how, clocks)?;
         }
     }
-    operations.iter().try_for_each(|operation| is_not_used_when_gone(&leases, operation))
+    operations.iter().try_for_each(|operation| check_unused_after_end(&leases, operation))
 }
 
 fn granted(operations: &[Operation]) -> BTreeMap<i64, Lease<'_>> {
@@ -156,7 +156,7 @@ fn lasted(id: i64, lease: &Lease<'_>, ended: Duration, how: &str, clocks: &Clock
 
 /// Checks that a request fails to find a lease if it was sent after a client saw the lease end. IDs are not
 /// granted twice.
-fn is_not_used_when_gone(leases: &BTreeMap<i64, Lease<'_>>, operation: &Operation) -> Result<(), String> {
+fn check_unused_after_end(leases: &BTreeMap<i64, Lease<'_>>, operation: &Operation) -> Result<(), String> {
     let Some(reply) = operation.reply() else { return Ok(()) };
     let used = match (&operation.request, &reply.response) {
         (Request::Put(put), _) => match put.lease {

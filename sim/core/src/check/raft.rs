@@ -134,9 +134,9 @@ impl Raft {
                 }
             }
             inner
-                .goes_back(&messages)
-                .or_else(|| inner.leads_with_all(name, status))
-                .or_else(|| inner.commits_alone(name, effects, status))
+                .check_no_resend(&messages)
+                .or_else(|| inner.check_leader_complete(name, status))
+                .or_else(|| inner.check_commit_majority(name, effects, status))
         });
         assert!(broken.is_none(), "{}", broken.unwrap_or_default());
     }
@@ -211,7 +211,7 @@ impl Inner {
     /// follower has acknowledged, so it is a lower bound on the leader's match index. Messages are checked
     /// when they are created, because those that wait for the disk can be overtaken by later ones. The order
     /// within one turn is unknown.
-    fn goes_back(&mut self, messages: &[&PeerMessage]) -> Option<String> {
+    fn check_no_resend(&mut self, messages: &[&PeerMessage]) -> Option<String> {
         let of_kind = |wanted: RaftMessageKind| {
             messages.iter().filter_map(move |message| match &message.body {
                 PeerBody::Raft(raft) if raft.kind == wanted => Some((message.from, message.to, raft)),
@@ -236,7 +236,7 @@ impl Inner {
 
     /// When a leader advances its commit index, a majority must have acknowledged that index in its term. The
     /// same turn may apply a membership change, so a majority of the old or the new voters is enough.
-    fn commits_alone(&mut self, name: &str, effects: &Effects, status: &Status) -> Option<String> {
+    fn check_commit_majority(&mut self, name: &str, effects: &Effects, status: &Status) -> Option<String> {
         if let Some(members) = &effects.members {
             self.note_voters(name, members);
         }
@@ -278,7 +278,7 @@ impl Inner {
         }
     }
 
-    fn leads_with_all(&mut self, name: &str, status: &Status) -> Option<String> {
+    fn check_leader_complete(&mut self, name: &str, status: &Status) -> Option<String> {
         let known = self.committed.entry(status.term).or_default();
         *known = (*known).max(status.committed);
         if !status.is_leader || self.leaders.contains_key(&status.term) {

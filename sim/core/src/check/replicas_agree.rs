@@ -152,7 +152,7 @@ struct Last {
 }
 
 /// Smaller clock gains are treated as rounding, because clocks have millisecond resolution.
-const NOTICED_MS: i64 = 3;
+const CLOCK_GAIN_MIN_MS: i64 = 3;
 
 impl MemberObserver {
     /// Creates an observer for the member with this ID, index and name.
@@ -202,11 +202,11 @@ impl MemberObserver {
         let offset_ms = now.as_ms().cast_signed() - truth_ms;
         let Some(before_ms) = before_ms else { return offset_ms };
         let ahead_ms = offset_ms - before_ms;
-        if ahead_ms >= NOTICED_MS {
+        if ahead_ms >= CLOCK_GAIN_MIN_MS {
             let by = Duration::from_millis(ahead_ms.unsigned_abs());
             self.agreement.clocks().ran_ahead(truth, by);
         }
-        if (0..NOTICED_MS).contains(&ahead_ms) { before_ms } else { offset_ms }
+        if (0..CLOCK_GAIN_MIN_MS).contains(&ahead_ms) { before_ms } else { offset_ms }
     }
 }
 

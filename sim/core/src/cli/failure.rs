@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The run budget for shrinking right after a failure. The `shrink` command allows more.
-const RUNS_AT_ONCE: u64 = 300;
+const QUICK_SHRINK_RUNS: u64 = 300;
 /// How many words of the invariant's name are used in a file name.
 const WORDS: usize = 7;
 
@@ -43,7 +43,7 @@ pub(super) fn report(failure: &Failure, shrinks: Shrinks, source: &Source<'_>) -
         writeln!(text, "replay: {replayed}").expect("a string takes all");
         return text.trim_end().to_owned();
     }
-    let (case, size) = smaller(&failure.case, &failure.broken, RUNS_AT_ONCE);
+    let (case, size) = smaller(&failure.case, &failure.broken, QUICK_SHRINK_RUNS);
     let kept = keep(&case, &failure.broken, &corpus::directory());
     writeln!(text, "shrunk: {size}").expect("a string takes all");
     match (&kept, run_case(&case, &Trace::default())) {

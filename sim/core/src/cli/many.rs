@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// A seed that runs longer than this is named in the progress output, because it may be hanging.
 const LONG: Duration = Duration::from_secs(60);
-const LOOKS_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options of `many`.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         drop(sender);
         let mut first_broken: Option<(u64, Broken)> = None;
         loop {
-            match outcomes.recv_timeout(LOOKS_EVERY) {
+            match outcomes.recv_timeout(POLL_INTERVAL) {
                 Ok((seed, Ok(report))) => {
                     sum.add(seed, &report, if asked.repeats(seed) { 2 } else { 1 });
                     pairs.add(&super::drawn(seed, asked.tier.as_deref()), &report);

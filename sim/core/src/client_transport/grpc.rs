@@ -32,7 +32,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 /// How long a call to a member that is down takes to fail.
-const TURNED_AWAY: Duration = Duration::from_millis(2);
+const REJECTION_DELAY: Duration = Duration::from_millis(2);
 
 /// One client's channels to the members of a cluster that serves gRPC.
 #[derive(Clone)]
@@ -125,7 +125,7 @@ impl ClientTransport for Grpc {
                 None => Err(Loss::NotDone),
             };
             if matches!(answer, Err(Loss::NotDone | Loss::SentAway)) {
-                sleep(TURNED_AWAY).await;
+                sleep(REJECTION_DELAY).await;
             }
             answer
         })

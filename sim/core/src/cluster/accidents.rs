@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A member that does not stop within this is paused, or its disk is slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than a starting member waits for a peer's member list.
-const UNASKED: Duration = Duration::from_millis(2500);
+const PEER_SILENCE: Duration = Duration::from_millis(2500);
 
 /// An accident in progress on a machine, with the data needed to undo it.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Cluster {
         if !self.0.rejoins && !self.machine(place).have_faults_ended() {
             // If no peer responds in time, the member founds the cluster again under its old ID.
             for other in (0..self.size()).filter(|other| *other != place) {
-                let (from, to, until) = (self.id(other), self.id(place), simulated_now() + UNASKED);
+                let (from, to, until) = (self.id(other), self.id(place), simulated_now() + PEER_SILENCE);
                 self.network().lose(from, to, FrameKind::Piece, 1_000_000, until);
             }
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time to transfer one backup message to the client.
-const A_MESSAGE: Duration = Duration::from_millis(1);
+const MESSAGE_DELAY: Duration = Duration::from_millis(1);
 
 /// Describes how a new cluster is restored from a backup.
 #[derive(Clone, Debug)]
@@ -85,7 +85,7 @@ async fn save(member: MemberHandle) -> Result<Vec<u8>, RequestError> {
     let mut bytes = Vec::new();
     while let Some(message) = backup.next().await? {
         bytes.extend_from_slice(&message.blob);
-        sleep(A_MESSAGE).await;
+        sleep(MESSAGE_DELAY).await;
     }
     Ok(bytes)
 }

@@ -77,7 +77,7 @@ impl Cluster {
         let damaged = scrub::damage_found(handle.clone(), member.files_at_rest(), self.0.scrub_interval_ms);
         let moved = member.files_at_rest().moved();
         if self.0.network.home_of(handle.member_id()) == Some(place) {
-            self.meet_clients(place, process.boot, handle.clone());
+            self.expose_to_clients(place, process.boot, handle.clone());
         }
         // Only a member without peers needs this check, which would slow down every run.
         let mut missing_files = (self.slot(place).is_salvaged)
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Exposes the member to clients once it has a state, and serves gRPC once it is ready. One task waits
     /// for both, because two would be woken in a nondeterministic order.
-    fn meet_clients(&self, place: usize, boot: u32, member: MemberHandle) {
+    fn expose_to_clients(&self, place: usize, boot: u32, member: MemberHandle) {
         // The real server opens its client ports only after a linearizable read, so no client sees an old
         // image.
         let is_suspect = self.machine(place).has_changed_volume();

@@ -27,13 +27,13 @@ use std::path::Path;
 use std::time::Duration;
 
 /// An index that no run reaches.
-const FAR: u64 = 1 << 40;
+const FORGED_INDEX: u64 = 1 << 40;
 /// A term that no run reaches.
-const MADE_UP_TERM: u64 = 1 << 30;
-const MADE_UP_LIFE: Incarnation = Incarnation(0xbad);
+const FORGED_TERM: u64 = 1 << 30;
+const FORGED_INCARNATION: Incarnation = Incarnation(0xbad);
 const NO_MEMBER: MemberId = MemberId(0xbad);
 /// The timeout of a member list request.
-const ASKS_FOR: Duration = Duration::from_millis(200);
+const LIST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The parameters of a forged snapshot transfer, as in `Fault::SendSnapshot`.
 #[derive(Clone, Copy, Debug)]
@@ -74,17 +74,17 @@ impl Cluster {
     pub async fn snapshot_is_sent(self, intruder: Intruder) {
         let Intruder { member, from, overhears, pieces, sent } = intruder;
         let who = match overhears {
-            true => self.who_leads(member).await,
+            true => self.leader_identity(member).await,
             false => {
                 let place = (member + from) % self.size();
                 let id = if place == member { NO_MEMBER } else { self.id(place) };
-                Some((id, MADE_UP_LIFE, MADE_UP_TERM))
+                Some((id, FORGED_INCARNATION, FORGED_TERM))
             }
         };
         let Some((from, incarnation, term)) = who else { return };
         // Only the member itself can distinguish a snapshot of another cluster from the leader's.
         let foreign = InitialCluster { id: ClusterId(self.cluster_id().0 ^ 1), ..self.0.initial.clone() };
-        let (Planted { meta, bytes }, hash) = Planted::of(&foreign, FAR, term.min(MADE_UP_TERM));
+        let (Planted { meta, bytes }, hash) = Planted::of(&foreign, FORGED_INDEX, term.min(FORGED_TERM));
         self.agreement().forbid_state(hash);
         let announcement = PeerMessage {
             from,
@@ -127,14 +127,14 @@ impl Cluster {
             }
             at = end;
         }
-        self.none_is_named(member);
+        self.check_no_forged_file(member);
     }
 
     /// Checks that the member has no snapshot file with a forged index.
-    fn none_is_named(&self, member: usize) {
+    fn check_no_forged_file(&self, member: usize) {
         for name in self.machine(member).names(Path::new(SNAPSHOTS)) {
             let index = name.split_once('-').and_then(|(index, _)| u64::from_str_radix(index, 16).ok());
-            let is_planted = index.is_some_and(|index| index >= FAR) && name.ends_with(".snap");
+            let is_planted = index.is_some_and(|index| index >= FORGED_INDEX) && name.ends_with(".snap");
             let how = || format!("member {member} holds {name}");
             assert!(!is_planted, "{}", Promise::Planted.broken(how()));
         }
@@ -147,7 +147,7 @@ impl Cluster {
             return false;
         }
         let index = applied.unwrap_or(1) + ahead;
-        let (Planted { meta, bytes }, hash) = Planted::of(&self.0.initial, index, MADE_UP_TERM);
+        let (Planted { meta, bytes }, hash) = Planted::of(&self.0.initial, index, FORGED_TERM);
         self.agreement().forbid_state(hash);
         let path = SnapshotName::of(&meta).path(Path::new(SNAPSHOTS));
         let is_left = self.machine(member).leave(&path, &bytes);
@@ -156,11 +156,11 @@ impl Cluster {
     }
 
     /// The leader, with its incarnation and term.
-    async fn who_leads(&self, member: usize) -> Option<(MemberId, Incarnation, u64)> {
+    async fn leader_identity(&self, member: usize) -> Option<(MemberId, Incarnation, u64)> {
         let (place, term) = self.leader().filter(|(place, _)| *place != member)?;
         let handle = self.handle(place)?;
         let asked = handle.request(Request::MemberList { linearizable: false }, false);
-        let answer = timeout(ASKS_FOR, asked).await.map(|answer| answer.map(|reply| reply.response));
+        let answer = timeout(LIST_TIMEOUT, asked).await.map(|answer| answer.map(|reply| reply.response));
         let Ok(Ok(Response::MemberList(members))) = answer else { return None };
         let leader = members.iter().find(|one| one.id == self.id(place))?;
         Some((leader.id, leader.incarnation?, term))

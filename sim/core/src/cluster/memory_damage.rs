@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Allowance on top of the scrub interval, because files are scrubbed too and a busy member is slow.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Hides the member from clients until its memory is no longer corrupt.
@@ -28,7 +28,7 @@ impl Cluster {
 
     /// After the faults, waits for a member with corrupt memory to exit, or restarts it if scrubbing is off.
     /// Then lets clients call it again.
-    pub(crate) async fn memory_is_renewed(self, place: usize) {
+    pub(crate) async fn await_clean_memory(self, place: usize) {
         let (id, since) = (self.id(place).0, simulated_now());
         if !memory::is_damaged(id) {
             // There was no value to corrupt, so cancel the fault.
@@ -43,7 +43,7 @@ impl Cluster {
             }
             let how = || format!("member {place} is still running {bound:?} after the faults ended");
             assert!(simulated_now() < since + bound, "{}", Promise::MemoryDamage.broken(how()));
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.slot(place).is_secluded = false;
     }

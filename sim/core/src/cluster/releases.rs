@@ -28,17 +28,17 @@ impl Cluster {
         if self.is_upgrading() {
             return;
         }
-        self.releases_are(Releases::GoForward);
+        self.set_upgrade_state(Releases::GoForward);
         for place in 0..self.size() {
             self.run_release(place, simulated::NEXT).await;
         }
         if goes_back {
             self.go_back().await;
         }
-        self.releases_are(Releases::Stay);
+        self.set_upgrade_state(Releases::Stay);
     }
 
-    fn releases_are(&self, now: Releases) {
+    fn set_upgrade_state(&self, now: Releases) {
         *self.0.releases.lock().expect("no panic while it is held") = now;
     }
 
@@ -79,7 +79,7 @@ impl Cluster {
             }
             sleep(RETRY).await;
         }
-        self.releases_are(Releases::GoBack);
+        self.set_upgrade_state(Releases::GoBack);
         for place in 0..self.size() {
             // The downgrade may already be complete, if the last member on the later release was removed
             // meanwhile.

@@ -132,8 +132,8 @@ impl Cluster {
                 // If the response to adding a second voter was lost, there is no quorum for a linearizable
                 // list until that voter starts. A serializable list is enough, because applied changes are
                 // committed.
-                let as_it_knows = Request::MemberList { linearizable: false };
-                members = self.ask_for_members(place, &member, as_it_knows).await;
+                let serializable_list = Request::MemberList { linearizable: false };
+                members = self.ask_for_members(place, &member, serializable_list).await;
             }
             match members {
                 Some(members) if is_made(&change, &members) => return,

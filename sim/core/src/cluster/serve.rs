@@ -19,7 +19,7 @@ const TXN_OPS_MAX: usize = 128;
 /// All calls must end within this many polls after their member has stopped. The limit counts polls instead
 /// of time, because a paused machine cannot respond.
 const DRAIN_CHECKS_MAX: usize = 20;
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Returns the links to clients; `None` if members do not serve gRPC.
@@ -72,7 +72,7 @@ impl Cluster {
             if unanswered.load(Ordering::Relaxed) == 0 {
                 return;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         panic!(
             "invariant violated: calls end once their member has stopped, but {} calls to member {place} did not",

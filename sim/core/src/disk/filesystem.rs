@@ -164,7 +164,7 @@ impl SimFilesystem {
         if dir.durable != dir.live {
             dir.durable.clone_from(&dir.live);
         }
-        self.forget_nameless();
+        self.free_unlinked();
         Ok(())
     }
 
@@ -242,11 +242,11 @@ impl SimFilesystem {
                 }
             }
         }
-        self.forget_nameless();
+        self.free_unlinked();
     }
 
     /// Frees the inodes that are not open and have no live, durable or pending directory entry.
-    fn forget_nameless(&mut self) {
+    fn free_unlinked(&mut self) {
         let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
         let mut named: Vec<Inode> = open.map(|(inode, _)| *inode).chain([ROOT]).collect();
         for node in self.nodes.values() {

@@ -15,7 +15,7 @@ const SNAPSHOTS_MAX: usize = 3;
 
 impl Run {
     /// Checks that members release their clients' resources and obsolete files within the recovery time.
-    pub(super) async fn all_is_given_back(&self) -> Result<(), String> {
+    pub(super) async fn check_no_leaks(&self) -> Result<(), String> {
         let deadline = simulated_now() + self.recovery();
         for place in self.cluster.living() {
             while let Some(held) = self.held(place).await {

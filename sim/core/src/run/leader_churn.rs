@@ -45,7 +45,7 @@ impl Run {
         let lease = self.grant_at_rest(ttl_secs.cast_signed()).await?;
         for _ in 0..=ttl_secs.div_ceil(comes_off_secs) {
             let leader = self.lasts(lead_time).await?;
-            if !self.is_there(lease).await {
+            if !self.lease_exists(lease).await {
                 break;
             }
             self.trace.event("nemesis", format_args!("m{leader} has led for {lead_time:?}"), &[]);
@@ -54,7 +54,7 @@ impl Run {
             self.cluster.start(leader);
         }
         self.lasts(RECORDS_WITHIN).await?;
-        if self.is_there(lease).await {
+        if self.lease_exists(lease).await {
             let how = format!("lease {} of {ttl_secs} s outlived all leaders of {lead_time:?} each", lease.0);
             return Err(Promise::LeaseNotLate.broken(how));
         }
@@ -102,7 +102,7 @@ impl Run {
     }
 
     /// Whether the leader has the lease. Returns `true` if no leader responds.
-    async fn is_there(&self, lease: LeaseId) -> bool {
+    async fn lease_exists(&self, lease: LeaseId) -> bool {
         let Some((place, _)) = self.cluster.leader() else { return true };
         let Some(leader) = self.cluster.handle(place) else { return true };
         match leader.request(Request::LeaseLeases, false).await.map(|reply| reply.response) {

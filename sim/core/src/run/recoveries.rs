@@ -72,7 +72,7 @@ impl Operator {
         sleep(SETTLE).await;
         cluster.allow_recoveries();
 
-        self.errs_beside_a_quorum(stale, &backup).await?;
+        self.check_refused_with_quorum(stale, &backup).await?;
         places.iter().for_each(|place| _ = cluster.kill(*place));
         let (survivor, restores) = (self.stream.pick(&[stale, newer]), self.stream.happens(400_000));
         let mut is_wiped = vec![false; cluster.size()];
@@ -179,7 +179,7 @@ impl Operator {
         self.stream.happens(500_000).then_some(interruption)
     }
 
-    async fn errs_beside_a_quorum(&self, place: usize, backup: &SavedFile) -> Result<(), String> {
+    async fn check_refused_with_quorum(&self, place: usize, backup: &SavedFile) -> Result<(), String> {
         self.is_refused(place, Command::Quorum.into()).await?;
         self.is_refused(place, Command::Restore(backup).into()).await?;
         let own = self.run.cluster.attach_unchecked(place, None);

@@ -104,13 +104,13 @@ impl Restored {
         }
         nemesis::run(cluster.clone(), swarm.plan.clone(), trace.clone()).await;
         if self.has_survivor {
-            return self.nobody_serves_other_data().await;
+            return self.check_no_other_data().await;
         }
         let leaderless = || cluster.leader().is_none().then(|| "a restored cluster has no leader".to_owned());
         self.run.until(Promise::Progress, leaderless).await?;
         self.run.until(Promise::Converges, || self.run.diverging()).await?;
         for member in 0..cluster.data_members() {
-            self.has_what_was_saved(member).await?;
+            self.check_saved_data(member).await?;
         }
         if swarm.raises_alarms {
             // A backup keeps its alarms.
@@ -125,12 +125,12 @@ impl Restored {
             let found = self.run.keys_at(member, 0).await?;
             self.compare(member, "once its leases have ended", &found, &without_lease)?;
         }
-        self.takes_a_put().await
+        self.check_put().await
     }
 
     /// Checks that no member serves other data than the backup's. The empty members may wait, refuse to start
     /// or fetch the restored state.
-    async fn nobody_serves_other_data(&self) -> Result<(), String> {
+    async fn check_no_other_data(&self) -> Result<(), String> {
         let cluster = &self.run.cluster;
         sleep(self.run.recovery()).await;
         if cluster.agreement().raft().waiver().is_some() {
@@ -143,12 +143,12 @@ impl Restored {
                 continue;
             }
             probe!("restored_beside_a_survivor");
-            self.has_what_was_saved(place).await?;
+            self.check_saved_data(place).await?;
         }
         Ok(())
     }
 
-    async fn has_what_was_saved(&self, member: usize) -> Result<(), String> {
+    async fn check_saved_data(&self, member: usize) -> Result<(), String> {
         let status = self.run.cluster.handle(member).expect("it has settled").status();
         let last = self.saved + self.bump.cast_signed();
         if status.revision < last {
@@ -184,7 +184,7 @@ impl Restored {
     }
 
     /// Checks that a put succeeds, with a revision above the bumped revision of the backup.
-    async fn takes_a_put(&self) -> Result<(), String> {
+    async fn check_put(&self) -> Result<(), String> {
         let (key, gives_up) = (Bytes::from_static(b"after"), simulated_now() + self.run.recovery());
         loop {
             let member = self.run.cluster.handle(0).expect("it has settled");

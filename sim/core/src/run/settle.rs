@@ -26,7 +26,7 @@ const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;
 /// The smallest snapshot section of any run (`SizeGroup::Snapshots`).
 const PIECE_BYTES: u64 = 1024;
 /// The round trip of a snapshot piece, in median delays. It allows for long tails and retransmissions.
-const DELAYS_OF_A_PIECE: u64 = 10;
+const DELAYS_PER_PIECE: u64 = 10;
 /// The polling interval.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -35,10 +35,10 @@ impl Run {
     pub(super) fn recovery(&self) -> Duration {
         let (timeouts, besides) = RECOVERY;
         // A client may time out twice at every member that is still failed.
-        let in_vain = 2 + 2 * u32::try_from(self.swarm.plan.liveness.rest.len()).expect("a few members");
+        let client_timeouts = 2 + 2 * u32::try_from(self.swarm.plan.liveness.rest.len()).expect("a few members");
         self.swarm.knobs.election_timeout() * timeouts
             + besides
-            + self.swarm.load.patience() * in_vain
+            + self.swarm.load.patience() * client_timeouts
             + self.two_snapshots()
             + self.slow_service()
     }
@@ -61,7 +61,7 @@ impl Run {
         let handles = self.cluster.living().into_iter().filter_map(|place| self.cluster.handle(place));
         let bytes = handles.map(|handle| handle.status().state_bytes).max().unwrap_or(0);
         let pieces = u32::try_from(bytes / PIECE_BYTES).expect("a run is short");
-        let on_its_way_us = self.swarm.network.usual.delay.median_us * DELAYS_OF_A_PIECE;
+        let on_its_way_us = self.swarm.network.usual.delay.median_us * DELAYS_PER_PIECE;
         let write_us = self.swarm.disk.snapshot_write_us * MEAN_DELAY;
         Duration::from_micros(write_us + on_its_way_us) * pieces * 2
     }

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The maximum number of retries per request.
 const RETRIES_MAX: usize = 3;
 /// The interval at which a paused client polls the phase.
-const WAITS: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The second shortest timeout that a run draws.
 const SATURATED_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -86,7 +86,7 @@ impl Client {
     pub async fn goes_on(&mut self) -> bool {
         sleep(self.stream.delay(self.load.think())).await;
         while self.calls_left == Some(0) && self.phase.has_faults() {
-            sleep(WAITS).await;
+            sleep(POLL_INTERVAL).await;
         }
         !self.phase.is_quiet()
     }

@@ -20,9 +20,9 @@ use madsim::time::timeout;
 use std::time::Duration;
 
 /// How long a waiting client waits for a watch response before it reads the prefix again.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many times a client reads the prefix before it gives up.
-const LOOKS_MAX: usize = 4;
+const READS_MAX: usize = 4;
 
 /// The recipe that a client runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
 
 /// Waits until all older keys are deleted. Returns `false` if the client gives up first.
 async fn wait(client: &mut Client, kind: Kind, place: &Place) -> bool {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..READS_MAX {
         if client.phase.is_quiet() {
             return false;
         }
@@ -124,7 +124,7 @@ async fn wait(client: &mut Client, kind: Kind, place: &Place) -> bool {
     false
 }
 
-/// Waits until `key` is deleted, the watch fails, or `LOOK_AGAIN` elapses.
+/// Waits until `key` is deleted, the watch fails, or `WATCH_TIMEOUT` elapses.
 async fn watch_until_deleted(client: &mut Client, key: Bytes, start_revision: i64) {
     let Some(mut feed) = client.open_watch().await else { return };
     let stream = client.history.open_stream(client.place, client.member);
@@ -149,7 +149,7 @@ async fn watch_until_deleted(client: &mut Client, key: Bytes, start_revision: i6
         }
     };
     // The caller reads the prefix again whether or not this times out.
-    let _ = timeout(LOOK_AGAIN, waiting).await;
+    let _ = timeout(WATCH_TIMEOUT, waiting).await;
     client.history.close_stream(stream);
 }
 

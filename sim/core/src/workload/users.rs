@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const ROLES: [&str; 2] = ["one", "two"];
 /// The typical delay between changes. Each change forces all clients to authenticate again.
-const THINKS: Duration = Duration::from_millis(200);
+const THINK_TIME: Duration = Duration::from_millis(200);
 
 /// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
@@ -29,7 +29,7 @@ pub async fn run(mut client: Client) {
     while client.goes_on().await {
         let change = draw(&mut client, &mut granted);
         client.ask_with_retries(Request::Auth(AuthRequest::Change(change))).await;
-        sleep(client.stream.delay(THINKS)).await;
+        sleep(client.stream.delay(THINK_TIME)).await;
     }
 }
 

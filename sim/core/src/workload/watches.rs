@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// How long a client waits for a response before it checks whether there is something else to do.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of watchers on a stream.
 const WATCHERS_MAX: usize = 4;
 
@@ -35,7 +35,7 @@ pub async fn run(mut client: Client) {
     while client.goes_on().await {
         client.use_next_member();
         let Some(feed) = client.open_watch().await else {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         };
         let place = client.history.open_stream(client.place, client.member);
@@ -76,12 +76,12 @@ impl Session {
                 if crate::clock::simulated_now() > leaves {
                     return;
                 }
-                self.do_something(client);
+                self.send_random_request(client);
                 if is_slow && client.stream.happens(200_000) {
                     sleep(Duration::from_millis(client.load.slow_watch_ms)).await;
                 }
             }
-            match timeout(LOOK, self.feed.next()).await {
+            match timeout(POLL_INTERVAL, self.feed.next()).await {
                 Err(_) => {}
                 Ok(None) => return,
                 Ok(Some(response)) => {
@@ -94,7 +94,7 @@ impl Session {
         }
     }
 
-    fn do_something(&mut self, client: &mut Client) {
+    fn send_random_request(&mut self, client: &mut Client) {
         match client.stream.index(60) {
             0 => {
                 if let Some(id) = self.watchers.keys().next().copied() {

@@ -40,13 +40,13 @@ pub(super) fn refusal(status: &Status) -> Option<E> {
 pub(super) fn loss(status: &Status) -> Loss {
     match refusal(status) {
         Some(error) => Loss::of(error),
-        None if never_left(status) => Loss::NotDone,
+        None if is_unsent(status) => Loss::NotDone,
         None => Loss::Unknown,
     }
 }
 
 /// Whether the connection failed before anything was sent. The messages are madsim-tonic's.
-fn never_left(status: &Status) -> bool {
+fn is_unsent(status: &Status) -> bool {
     status.code() == Code::Unavailable && matches!(status.message(), "transport error" | "connection refused")
 }
 
