@@ -1,4 +1,5 @@
-//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile and the path of sim/.
+//! Lists the probes in the sources, so that `many` can name those that no seed reached. Also exports the
+//! profile and the path of sim/ as environment variables.
 
 use std::collections::BTreeSet;
 use std::io;
