@@ -97,7 +97,9 @@ impl Engine {
             probe!("read_lost_with_leadership");
             match read {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
-                WaitingRead::Lease(asker, ..) => self.send_lease_response(asker, Err(RequestError::NotLeader)),
+                WaitingRead::Lease(asker, ..) => {
+                    self.send_lease_response(asker, Err(RequestError::NotLeader))
+                }
                 WaitingRead::Query(..)
                 | WaitingRead::Write(..)
                 | WaitingRead::Leases(_)

@@ -104,7 +104,11 @@ impl Engine {
     }
 
     /// Sends a lease response to a local client or to the member that forwarded the request.
-    pub(super) fn send_lease_response(&mut self, asker: Asker, response: Result<LeaseResponse, RequestError>) {
+    pub(super) fn send_lease_response(
+        &mut self,
+        asker: Asker,
+        response: Result<LeaseResponse, RequestError>,
+    ) {
         match asker {
             Asker::Client(id) => self.on_lease_response(id, response),
             Asker::Member(to, id) => {

@@ -160,7 +160,11 @@ mod tests {
                         }
                         compaction.begin_hash(store.current(), &compactions[at + 1..]).map(HashKv::finish)
                     });
-                    assert_eq!(hash, Some(expected[at]), "seed {seed}; replay: cargo test deferred_hash_equals");
+                    assert_eq!(
+                        hash,
+                        Some(expected[at]),
+                        "seed {seed}; replay: cargo test deferred_hash_equals"
+                    );
                 }
             }
         }

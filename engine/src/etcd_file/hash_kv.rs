@@ -96,7 +96,8 @@ mod tests {
         assert_eq!(at(&store, 5), Err(RevisionError::Future));
         assert_eq!(at(&store, 0), at(&store, 4));
         assert_eq!(at(&store, -3).map(|hash| (hash.crc, hash.revision)), Ok((empty.crc, -3)));
-        let (before, at_three) = (at(&store, 4).expect("a readable revision"), at(&store, 3).expect("a readable revision"));
+        let (before, at_three) =
+            (at(&store, 4).expect("a readable revision"), at(&store, 3).expect("a readable revision"));
         store.compact(3).expect("an existing revision");
         assert_eq!(at(&store, 2), Err(RevisionError::Compacted));
         assert_eq!(at(&store, -3).map(|hash| hash.crc), Ok(empty.crc), "also after a compaction");

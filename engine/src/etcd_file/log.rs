@@ -178,7 +178,9 @@ mod tests {
         writer.begin();
         let whole = writer.file.len();
         writer.entry(0, 2, b"a request");
-        let cut = EtcdLog::default().push(&writer.file[..writer.file.len() - 9]).expect_err("the file is truncated");
+        let cut = EtcdLog::default()
+            .push(&writer.file[..writer.file.len() - 9])
+            .expect_err("the file is truncated");
         assert_eq!(cut, format!("the record at byte {whole} is truncated"));
         for at in 0..writer.file.len() {
             let mut damaged = writer.file.clone();
@@ -186,7 +188,11 @@ mod tests {
             // Some bytes are ignored, and some lengths end the file early, so only check that nothing panics.
             drop(EtcdLog::default().push(&damaged));
         }
-        let at = writer.file.windows(9).position(|bytes| bytes == b"a request").expect("the file contains the request");
+        let at = writer
+            .file
+            .windows(9)
+            .position(|bytes| bytes == b"a request")
+            .expect("the file contains the request");
         writer.file[at] ^= 1;
         let problem = EtcdLog::default().push(&writer.file).expect_err("the file is corrupt");
         assert!(problem.contains("has a checksum mismatch"), "{problem}");

@@ -144,7 +144,8 @@ impl Cluster {
             replay.push(record.clone())?;
         }
         let is_known = |(meta, _): &&(SnapshotMeta, Vec<String>)| replay.vouches_for(meta.index, meta.term);
-        let (meta, state) = member.snapshots.iter().rfind(is_known).expect("the initial snapshot is valid").clone();
+        let (meta, state) =
+            member.snapshots.iter().rfind(is_known).expect("the initial snapshot is valid").clone();
         let log = replay.finish(&meta)?;
         let driver = Driver::recover(&config, &meta, log, id, member.now);
         member.boot = boot;

@@ -187,7 +187,10 @@ fn command(random: &mut Random, revision: i64) -> Command {
 fn paged_state_matches_resident_state() {
     for seed in 0..150 {
         let outcome = std::panic::catch_unwind(|| compare_states(seed));
-        assert!(outcome.is_ok(), "seed {seed} failed; replay: cargo test -p detcd-engine paged_state_matches");
+        assert!(
+            outcome.is_ok(),
+            "seed {seed} failed; replay: cargo test -p detcd-engine paged_state_matches"
+        );
     }
 }
 

@@ -229,7 +229,9 @@ fn record_is_found_after_fake_record_headers() {
     assert!(read(&bytes, true).unwrap().torn.is_some(), "no later record proves it durable");
     let synced = chain.end_offset();
     encode_batch(&mut chain, &[append(None, &[(2, 1)])], synced, &mut bytes);
-    let Err(WalError::Corrupt { offset, proof, .. }) = read(&bytes, true) else { panic!("the corruption was not detected") };
+    let Err(WalError::Corrupt { offset, proof, .. }) = read(&bytes, true) else {
+        panic!("the corruption was not detected")
+    };
     assert_eq!(offset, start as u64);
     assert_eq!(proof, format!("the record at offset {end} shows that {end} bytes had been synced"));
 }

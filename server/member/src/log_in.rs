@@ -65,7 +65,8 @@ async fn token(member: &MemberHandle, name: String, password: String) -> Result<
 pub(crate) async fn verify(member: &MemberHandle, name: &str, password: &str) -> bool {
     let Ok(known) = ask(member, PasswordOf(name.to_owned())).await else { return false };
     let password = password.to_owned();
-    on_password_thread(member, move |callers| callers.passwords().matches(&password, &known.response.hash)).await
+    on_password_thread(member, move |callers| callers.passwords().matches(&password, &known.response.hash))
+        .await
         == Ok(true)
 }
 

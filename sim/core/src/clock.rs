@@ -150,7 +150,10 @@ mod tests {
             clock.sleep_until(Time::from_ms(0)).await;
             assert!(simulated_now() - start >= Duration::from_millis(2));
             clock.sleep_until(Time::from_ms(10)).await;
-            assert!(simulated_now() - start < Duration::from_millis(12), "an idle sleep must not add a busy turn");
+            assert!(
+                simulated_now() - start < Duration::from_millis(12),
+                "an idle sleep must not add a busy turn"
+            );
         });
     }
 

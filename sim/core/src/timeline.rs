@@ -261,7 +261,11 @@ mod tests {
         assert_eq!(spans[1], (7, None, 3, "down", "loses power".to_owned()));
         let messages = messages(&events, &lanes);
         let kinds: Vec<_> = messages.iter().map(|message| (message.4, message.2.is_some())).collect();
-        assert_eq!(kinds, [("append", true), ("append", true), ("beat", false)], "one duplicate and one loss");
+        assert_eq!(
+            kinds,
+            [("append", true), ("append", true), ("beat", false)],
+            "one duplicate and one loss"
+        );
         assert_eq!(points(&events, &lanes), [(0, 0, "fault", "cut")]);
     }
 

@@ -129,7 +129,8 @@ fn random_membership_change(cluster: &mut Cluster, random: &mut Random) {
 fn stop_removed(cluster: &mut Cluster) -> u64 {
     let states =
         cluster.nodes.iter().filter_map(|(id, node)| Some((*id, node.member.engine.as_ref()?.state())));
-    let (last, state) = states.max_by_key(|(_, state)| state.applied()).expect("the last voter is never removed");
+    let (last, state) =
+        states.max_by_key(|(_, state)| state.applied()).expect("the last voter is never removed");
     let removed: Vec<u64> = state.removed().iter().map(|member| member.0).collect();
     for id in removed {
         if cluster.nodes.contains_key(&id) {
@@ -184,7 +185,8 @@ fn run_seed(seed: u64, changes_members: bool) -> usize {
     cluster.agree();
     assert_eq!(cluster.out.lines().count(), 1, "seed {seed}: all at one index: {}", cluster.out);
     let everything = RangeRequest::of(key_range("a.."));
-    let found = cluster.engine(up).state().store().range(&everything).expect("the current revision is readable");
+    let found =
+        cluster.engine(up).state().store().range(&everything).expect("the current revision is readable");
     let twice = found.kvs.iter().find(|record| record.version() != 1);
     assert_eq!(twice, None, "seed {seed}: applied twice");
     let kept: BTreeSet<String> =

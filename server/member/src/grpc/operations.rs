@@ -216,7 +216,8 @@ impl Operations for Service {
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<Self::TopStream>, Status> {
-        let (metadata, request) = (self.call_metadata_allowing_learner(request.metadata())?, request.into_inner());
+        let (metadata, request) =
+            (self.call_metadata_allowing_learner(request.metadata())?, request.into_inner());
         check_bounds("interval_ms", request.interval_ms, INTERVALS_MS)?;
         let responses = stream::try_unfold((self.clone(), metadata), move |(service, metadata)| async move {
             let response = service.record_interval(metadata.clone(), request).await?;

@@ -181,7 +181,11 @@ fn found(response: TxnResponse) -> [Option<RecordRef>; 2] {
 
 /// Waits until one of these keys is deleted at `revision` or later. Also returns if the history in which that
 /// may have happened has been compacted.
-async fn wait_for_deletion(member: &MemberHandle, keys: [Bytes; 2], revision: i64) -> Result<(), RequestError> {
+async fn wait_for_deletion(
+    member: &MemberHandle,
+    keys: [Bytes; 2],
+    revision: i64,
+) -> Result<(), RequestError> {
     let mut watch = member.open_watch(false);
     for key in keys {
         watch.send(WatchInput::Create(WatchCreate {

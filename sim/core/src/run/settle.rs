@@ -35,7 +35,8 @@ impl Run {
     pub(super) fn recovery(&self) -> Duration {
         let (timeouts, besides) = RECOVERY;
         // A client may time out twice at every member that is still failed.
-        let client_timeouts = 2 + 2 * u32::try_from(self.swarm.plan.liveness.rest.len()).expect("a few members");
+        let client_timeouts =
+            2 + 2 * u32::try_from(self.swarm.plan.liveness.rest.len()).expect("a few members");
         self.swarm.knobs.election_timeout() * timeouts
             + besides
             + self.swarm.load.patience() * client_timeouts

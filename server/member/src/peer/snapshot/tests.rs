@@ -109,7 +109,8 @@ fn outgoing() -> OutgoingSnapshot {
 async fn sent(fates: &[(usize, Fate)]) -> (bool, Received, usize) {
     let (outgoing, metrics) = (outgoing(), Metrics::new());
     let way = Arc::new(FaultyTransport { fates: fates.to_vec(), ..FaultyTransport::default() });
-    let (transport, clock): (Arc<dyn Transport>, _) = (Arc::<FaultyTransport>::clone(&way), Arc::new(way.clock.clone()));
+    let (transport, clock): (Arc<dyn Transport>, _) =
+        (Arc::<FaultyTransport>::clone(&way), Arc::new(way.clock.clone()));
     let loader = ValueStore::unused_by_test().loader(outgoing.state.store().values(), Caching::Bypass);
     let sending = send(outgoing, loader, memory_member::CLUSTER, transport, clock, &metrics.peers);
     let has_arrived = in_time(sending).await.expect("memory is not corrupt");

@@ -163,5 +163,8 @@ fn detects_idle_watcher_without_progress_notification() {
     assert!(is_owed(&asks, vec![events(&[2, 3, 4]), progress(WatchId(-1))]), "on-demand progress");
     assert!(!is_owed(&asks, vec![events(&[2, 3, 4]), progress(ID)]));
     assert!(!is_owed(&create(), vec![events(&[2, 3, 4])]));
-    assert!(!is_owed(&WatchCreate { start_revision: 5, ..asks.clone() }, Vec::new()), "future start revision");
+    assert!(
+        !is_owed(&WatchCreate { start_revision: 5, ..asks.clone() }, Vec::new()),
+        "future start revision"
+    );
 }
