@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The files of the member that the simulator replaces.
-const REAL: [&str; 2] = ["clock.rs", "disk/real.rs"];
+const REAL: [&str; 3] = ["clock.rs", "disk/real.rs", "disk/real"];
 
 /// The crates under server/ that are shipped.
 const CRATES: [&str; 9] =

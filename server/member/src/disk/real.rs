@@ -9,6 +9,8 @@
 //! Syncs must go through the standard library. On macOS, `sync_data` and `sync_all` issue `F_FULLFSYNC`,
 //! whereas the `fsync` system call leaves the data in the drive's volatile cache.
 
+mod worker;
+
 use super::held_dir::HeldDir;
 use super::pins::Pins;
 use super::{DirLock, Disk, File, SLOW_SYNC, closed, log_dir};
@@ -23,10 +25,8 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
-use tokio::sync::oneshot;
-
-type Job = Box<dyn FnOnce() + Send>;
+use std::sync::{Arc, OnceLock};
+use worker::{Usage, Worker};
 
 /// A snapshot is synced after every this many bytes, because the WAL's next sync may have to wait for the
 /// dirty pages of a large file.
@@ -42,70 +42,6 @@ const READ_THREADS: usize = 8;
 
 /// Lazily started threads, each with its number of queued jobs.
 type ReadPool = [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS];
-
-/// Shared by all operations that are queued or in flight. Dropping the last reference releases the directory
-/// lock, and then notifies `close`.
-#[derive(Debug, Default)]
-struct InUse(OnceLock<(DirLock, oneshot::Sender<()>)>);
-
-/// Tracks operations in flight. `None` after the disk is closed.
-#[derive(Clone, Debug)]
-struct Usage(Arc<Mutex<Option<Arc<InUse>>>>);
-
-impl Usage {
-    fn new() -> Usage {
-        Usage(Arc::new(Mutex::new(Some(Arc::default()))))
-    }
-
-    fn begin(&self) -> Option<Arc<InUse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn end(&self) -> Option<Arc<InUse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-/// A thread that runs jobs in order, and exits when all its handles are dropped.
-#[derive(Clone, Debug)]
-struct Worker {
-    jobs: mpsc::Sender<Job>,
-    usage: Usage,
-}
-
-impl Worker {
-    fn start(name: &str, usage: Usage) -> io::Result<Worker> {
-        let (jobs, queue) = mpsc::channel::<Job>();
-        std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            while let Ok(job) = queue.recv() {
-                job();
-            }
-        })?;
-        Ok(Worker { jobs, usage })
-    }
-
-    fn run<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> BoxFuture<'static, io::Result<T>> {
-        let Some(share) = self.usage.begin() else {
-            return Box::pin(std::future::ready(Err(closed())));
-        };
-        let (answer, answered) = oneshot::channel();
-        // The worker can only be gone if a job panicked, which the future below reports. If the caller has
-        // stopped waiting, the result is discarded.
-        let queued = self.jobs.send(Box::new(move || {
-            let done = job();
-            drop(share);
-            drop(answer.send(done));
-        }));
-        Box::pin(async move {
-            let gone = || io::Error::other("the disk I/O thread has exited");
-            queued.map_err(|_| gone())?;
-            answered.await.unwrap_or_else(|_| Err(gone()))
-        })
-    }
-}
 
 /// A `Disk` backed by the operating system's file system.
 #[derive(Debug)]
@@ -386,18 +322,7 @@ impl Disk for RealDisk {
     }
 
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
-        // The disk is already closed, so there is nothing to wait for.
-        let Some(last_use) = self.directories.usage.end() else {
-            drop(lock);
-            return Box::pin(std::future::ready(()));
-        };
-        let (tell, told) = oneshot::channel();
-        last_use.0.set((lock, tell)).expect("a disk is closed once: what is taken here is taken once");
-        drop(last_use);
-        Box::pin(async move {
-            // The sender signals completion by being dropped.
-            let _ = told.await;
-        })
+        self.directories.usage.close(lock)
     }
 }
 
