@@ -9,6 +9,7 @@
 //! Syncs must go through the standard library. On macOS, `sync_data` and `sync_all` issue `F_FULLFSYNC`,
 //! whereas the `fsync` system call leaves the data in the drive's volatile cache.
 
+mod read_pool;
 mod worker;
 
 use super::held_dir::HeldDir;
@@ -16,6 +17,7 @@ use super::pins::Pins;
 use super::{DirLock, Disk, File, SLOW_SYNC, closed, log_dir};
 use crate::clock::{BoxFuture, Stopwatch};
 use crate::metrics::{DiskMetrics, FileKind};
+use read_pool::ReadPool;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::fs;
@@ -24,7 +26,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use worker::{Usage, Worker};
 
@@ -36,12 +38,6 @@ const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// to write. Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On
 /// tmpfs, the profiler's signal interrupts every attempt.
 const CANNOT_PREALLOCATE: [Errno; 4] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INTR];
-
-/// The number of threads that read value files. Client reads and apply each have a pool of this size.
-const READ_THREADS: usize = 8;
-
-/// Lazily started threads, each with its number of queued jobs.
-type ReadPool = [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS];
 
 /// A `Disk` backed by the operating system's file system.
 #[derive(Debug)]
@@ -122,24 +118,13 @@ impl RealDisk {
         self.worker_for(&path).run(move || pins.check(&path).and_then(|()| job(path)))
     }
 
-    /// Uses the first of the least busy threads, so that a light load starts only one.
     fn read_in(
         &self,
         pool: &ReadPool,
         ranges: Vec<(PathBuf, u64, usize)>,
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
-        let least_busy = pool.iter().min_by_key(|(_, queued)| queued.load(Ordering::Relaxed));
-        let (worker, queued) = least_busy.expect("there are readers");
-        // If the thread cannot be spawned, fall back to the directory thread.
-        let start = || Worker::start("detcd-values", self.directories.usage.clone());
-        let worker = worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()));
-        let (queued, count, reading) = (Arc::clone(queued), ranges.len(), self.reading);
-        queued.fetch_add(1, Ordering::Relaxed);
-        let read = worker.run(move || {
-            let read = read_ranges(&ranges, reading);
-            queued.fetch_sub(1, Ordering::Relaxed);
-            Ok(read)
-        });
+        let (count, reading) = (ranges.len(), self.reading);
+        let read = pool.run(&self.directories, move || read_ranges(&ranges, reading));
         Box::pin(async move { read.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect()) })
     }
 

@@ -1,9 +1,10 @@
 //! The threads that run blocking file operations, and the count of operations in flight.
 
-use crate::clock::BoxFuture;
+use crate::clock::{BoxFuture, Stopwatch};
 use crate::disk::{DirLock, closed};
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -52,8 +53,35 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn start(name: &str, usage: Usage) -> io::Result<Worker> {
+        Worker::spawn(name, usage, |_| ())
+    }
+
+    /// Starts a thread that calls `retire` after `lifetime`. It then runs jobs until its handles are dropped.
+    pub(super) fn start_for(
+        name: &str,
+        usage: Usage,
+        lifetime: Duration,
+        retire: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Worker> {
+        Worker::spawn(name, usage, move |queue| {
+            let started = Stopwatch::start();
+            while let Some(Ok(job)) =
+                lifetime.checked_sub(started.elapsed()).map(|left| queue.recv_timeout(left))
+            {
+                job();
+            }
+            retire();
+        })
+    }
+
+    fn spawn(
+        name: &str,
+        usage: Usage,
+        first: impl FnOnce(&mpsc::Receiver<Job>) + Send + 'static,
+    ) -> io::Result<Worker> {
         let (jobs, queue) = mpsc::channel::<Job>();
         std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            first(&queue);
             while let Ok(job) = queue.recv() {
                 job();
             }
