@@ -53,6 +53,6 @@ use crate::request::{Alarm, AlarmKind};
 pub const TWO_HISTORIES: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(u64::MAX) };
 
 /// The two alarms to raise when `member` has a second history.
-pub(crate) fn two_histories(member: MemberId) -> [Alarm; 2] {
+pub(crate) fn divergence_alarms(member: MemberId) -> [Alarm; 2] {
     [Alarm { kind: AlarmKind::Corrupt, member }, TWO_HISTORIES]
 }

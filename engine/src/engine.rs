@@ -302,7 +302,7 @@ impl Engine {
         self.run_timers();
         self.note_leadership();
         self.propose_or_forward();
-        self.ask_for_read_index();
+        self.request_read_index();
         self.note_own_removal();
         self.take_raft_output();
         self.note_leadership();
@@ -312,7 +312,7 @@ impl Engine {
         self.serve_independent_keepalives();
         let is_compacting = self.run_compaction_slice();
         let has_watch_work = self.watches.pump(self.now, &self.state.mvcc, &mut self.effects.watch);
-        self.ask_for_checkpoint();
+        self.request_checkpoint();
         self.note_checkpoint_progress();
         self.finish_transfer();
         self.finish_moves();

@@ -243,7 +243,7 @@ impl History {
     }
 
     /// Whether an operator has chosen this history over `other`, which has no entry from after that choice.
-    pub(crate) fn has_left_behind(&self, other: &History) -> bool {
+    pub(crate) fn supersedes(&self, other: &History) -> bool {
         let Some(chosen) = self.epochs.iter().rposition(|epoch| epoch.is_chosen) else { return false };
         !self.epochs[chosen + 1..]
             .iter()

@@ -156,7 +156,7 @@ pub fn member_id(sorted_peer_urls: &[String], token: &str) -> MemberId {
         sha1.update(url.as_bytes());
     }
     sha1.update(token.as_bytes());
-    MemberId(first_eight(sha1))
+    MemberId(digest_to_u64(sha1))
 }
 
 /// The ID of a member that is added later: the SHA-1 of its sorted peer URLs followed by the Unix time in
@@ -171,10 +171,10 @@ pub fn cluster_id(ids: impl Iterator<Item = MemberId>) -> ClusterId {
     for id in ids {
         sha1.update(id.0.to_be_bytes());
     }
-    ClusterId(first_eight(sha1))
+    ClusterId(digest_to_u64(sha1))
 }
 
-fn first_eight(sha1: Sha1) -> u64 {
+fn digest_to_u64(sha1: Sha1) -> u64 {
     let digest = sha1.finalize();
     let mut first = [0; 8];
     first.copy_from_slice(&digest[..8]);

@@ -90,8 +90,8 @@ pub fn with_places(
 #[doc(hidden)]
 pub fn revision_jump(known: i64, unix_secs: u64) -> u64 {
     const START_OF_2026_SECS: u64 = 1_767_225_600;
-    const PER_SEC: u64 = 100_000;
-    let counter = unix_secs.saturating_sub(START_OF_2026_SECS).saturating_mul(PER_SEC);
+    const REVISIONS_PER_SEC: u64 = 100_000;
+    let counter = unix_secs.saturating_sub(START_OF_2026_SECS).saturating_mul(REVISIONS_PER_SEC);
     // Fall back to the fixed jump if the clock is behind or the cluster is ahead of the counter.
     counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
 }

@@ -78,7 +78,7 @@ impl Auth {
         {
             // For an empty range, etcd requires a permission that starts below its end and extends past its
             // start.
-            return user.roles.iter().filter_map(spans).any(|spans| spans.surround(start, end));
+            return user.roles.iter().filter_map(spans).any(|spans| spans.any_surrounds(start, end));
         }
         // Greedily follow the span that extends furthest, until the range is covered or there is a gap.
         let wanted = End::of(range);

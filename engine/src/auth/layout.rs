@@ -64,7 +64,7 @@ impl Role {
 
 /// A user as stored in a backup.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct KeptUser {
+pub(crate) struct StoredUser {
     pub(crate) name: String,
     pub(crate) password: Option<Secret>,
     pub(crate) roles: BTreeSet<String>,
@@ -72,23 +72,23 @@ pub(crate) struct KeptUser {
 
 /// A role as stored in a backup, with its permissions sorted by key.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct KeptRole {
+pub(crate) struct StoredRole {
     pub(crate) name: String,
     pub(crate) permissions: Vec<Permission>,
 }
 
 impl Auth {
     /// The users, sorted by name.
-    pub(crate) fn kept_users(&self) -> impl Iterator<Item = KeptUser> {
+    pub(crate) fn stored_users(&self) -> impl Iterator<Item = StoredUser> {
         self.users.iter().map(|(name, user)| {
             let User { password, roles } = &**user;
-            KeptUser { name: name.clone(), password: password.clone(), roles: roles.clone() }
+            StoredUser { name: name.clone(), password: password.clone(), roles: roles.clone() }
         })
     }
 
     /// The roles, sorted by name.
-    pub(crate) fn kept_roles(&self) -> impl Iterator<Item = KeptRole> {
-        let kept = |(name, role): (&String, &Arc<Role>)| KeptRole {
+    pub(crate) fn stored_roles(&self) -> impl Iterator<Item = StoredRole> {
+        let kept = |(name, role): (&String, &Arc<Role>)| StoredRole {
             name: name.clone(),
             permissions: role.permissions.clone(),
         };
@@ -96,12 +96,12 @@ impl Auth {
     }
 
     /// Builds the auth state from the contents of a backup.
-    pub(crate) fn kept(enabled: bool, revision: u64, roles: Vec<KeptRole>, users: Vec<KeptUser>) -> Auth {
+    pub(crate) fn kept(enabled: bool, revision: u64, roles: Vec<StoredRole>, users: Vec<StoredUser>) -> Auth {
         let mut auth = Auth { enabled, revision, ..Auth::default() };
-        for KeptRole { name, permissions } in roles {
+        for StoredRole { name, permissions } in roles {
             auth.put_role(&name, Role::of(permissions));
         }
-        for KeptUser { name, password, roles } in users {
+        for StoredUser { name, password, roles } in users {
             auth.put_user(&name, User { password, roles });
         }
         auth

@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 pub use decide::Asked;
 pub(crate) use layout::{
-    AuthReader, AuthWriter, KeptRole, KeptUser, put_caller, put_permission, read_caller, read_permission,
+    AuthReader, AuthWriter, StoredRole, StoredUser, put_caller, put_permission, read_caller, read_permission,
 };
 
 /// The name of the administrative user and role. A user with this role has all permissions.
@@ -145,7 +145,7 @@ impl Auth {
             }
             AuthRead::RoleGet(name) => {
                 let role = self.roles.get(name).ok_or(RequestError::RoleNotFound)?;
-                AuthResponse::Permissions(role.shown(name))
+                AuthResponse::Permissions(role.reported_permissions(name))
             }
         })
     }
@@ -160,7 +160,7 @@ impl Role {
 
     /// The permissions to report. As in etcd, role `root` reports one permission for all keys, regardless of
     /// its grants.
-    fn shown(&self, name: &str) -> Vec<Permission> {
+    fn reported_permissions(&self, name: &str) -> Vec<Permission> {
         if name != ROOT {
             return self.permissions.clone();
         }

@@ -95,7 +95,7 @@ impl Spans {
     }
 
     /// Whether a span starts below `end` and extends past `start`. For empty ranges, in which `end <= start`.
-    pub(super) fn surround(&self, start: &[u8], end: &[u8]) -> bool {
+    pub(super) fn any_surrounds(&self, start: &[u8], end: &[u8]) -> bool {
         let after = self.0.partition_point(|span| span.start.as_ref() < end);
         after.checked_sub(1).and_then(|at| self.0.get(at)).is_some_and(|span| span.end.is_past(start))
     }

@@ -95,7 +95,7 @@ pub(crate) struct Condition {
     /// Writes wait for the checkpoint in progress.
     pub(crate) are_buffers_full: bool,
     /// NOSPACE is raised, but this member is well below its limits.
-    pub(crate) has_clear_room: bool,
+    pub(crate) has_ample_room: bool,
     /// The first revision that a lagging watcher of this member needs.
     pub(crate) needed_revision: Option<i64>,
     /// Some values cannot be read.
@@ -120,7 +120,7 @@ impl Condition {
             has_log_room: true,
             has_checkpoint_room: true,
             are_buffers_full: false,
-            has_clear_room: false,
+            has_ample_room: false,
             needed_revision: None,
             is_damaged: false,
             is_degraded: false,

@@ -18,7 +18,7 @@ use crate::time::Time;
 use std::collections::BTreeSet;
 
 /// The `Report::probed_at` of an unsolicited report.
-const UNASKED: Time = Time::ZERO;
+const UNSOLICITED: Time = Time::ZERO;
 /// A member that has ignored this many probes, but responds to Raft, runs an earlier release.
 const IGNORED_PROBES_MAX: u32 = 20;
 
@@ -29,7 +29,7 @@ pub(crate) enum Action {
     /// Log that the member cannot participate, with the reason.
     Reject(MemberId, &'static str),
     /// Whether to campaign later than the others.
-    SetReluctant(bool),
+    SetCampaignDelayed(bool),
     /// Some member needs the entries after this index.
     RetainAfter(u64),
     /// The witness completes quorums in place of these members.
@@ -96,7 +96,7 @@ impl Coordinator {
             self.peers.listening_since = now;
         }
         // Raft may depose this leader before the next check.
-        if raft.is_leader() && self.peers.hears_nobody(now) {
+        if raft.is_leader() && self.peers.are_all_silent(now) {
             self.consider_handover(now, raft);
             self.peers.listening_since = now;
         }
@@ -107,9 +107,9 @@ impl Coordinator {
         if !self.ticks.is_multiple_of(self.timing.check_ticks) {
             return;
         }
-        let is_punctual = late_ms <= self.timing.punctual_ms;
+        let is_punctual = late_ms <= self.timing.check_delay_ms_max;
         self.peers.iter_mut().for_each(|(_, peer)| peer.link.score(is_punctual));
-        self.update_reluctance(now);
+        self.update_campaign_delay(now);
         if raft.is_leader() {
             self.check_as_leader(now, raft, is_punctual);
         } else if self.is_measuring_links(now) {
@@ -122,9 +122,9 @@ impl Coordinator {
         now < self.measures_links_until
     }
 
-    fn update_reluctance(&mut self, now: Time) {
-        let Report { is_resting, is_full, is_stalled, is_damaged, .. } = self.report(now, now);
-        self.actions.push(Action::SetReluctant(is_resting || is_full || is_stalled || is_damaged));
+    fn update_campaign_delay(&mut self, now: Time) {
+        let Report { is_in_cooldown, is_full, is_stalled, is_damaged, .. } = self.report(now, now);
+        self.actions.push(Action::SetCampaignDelayed(is_in_cooldown || is_full || is_stalled || is_damaged));
     }
 
     fn check_as_leader(&mut self, now: Time, raft: &Driver, is_punctual: bool) {
@@ -167,7 +167,7 @@ impl Coordinator {
         {
             self.succession.begin(now, &self.timing, handover);
             self.peers.iter_mut().for_each(|(_, peer)| peer.preferred_since = None);
-            self.update_reluctance(now);
+            self.update_campaign_delay(now);
             self.actions.push(Action::HandOver(handover));
         }
     }
@@ -195,7 +195,7 @@ impl Coordinator {
         if std::mem::replace(&mut self.full_disk_reported_to, leader) != leader
             && let Some(leader) = leader
         {
-            self.actions.push(Action::Send(leader, Message::Report(self.report(now, UNASKED))));
+            self.actions.push(Action::Send(leader, Message::Report(self.report(now, UNSOLICITED))));
         }
     }
 
@@ -256,7 +256,7 @@ impl Coordinator {
     pub(crate) fn on_report(&mut self, now: Time, raft: &Driver, from: MemberId, report: Report) {
         let peer = self.peers.entry(from);
         (peer.protocol, peer.reported_at) = (report.protocol, now);
-        if report.probed_at == UNASKED {
+        if report.probed_at == UNSOLICITED {
             if raft.is_leader() {
                 let is_full = report.is_full;
                 peer.report.get_or_insert(report).is_full |= is_full;
@@ -294,13 +294,13 @@ impl Coordinator {
             latency_ms: DiskWork::ALL.map(|work| self.condition.latency(work).worst_ms(now)),
             is_full: self.condition.is_full(),
             is_stalled: DiskWork::ALL.into_iter().any(|work| self.condition.is_stalled(now, work)),
-            is_resting: self.succession.is_resting(now),
+            is_in_cooldown: self.succession.is_in_cooldown(now),
             has_good_links: is_measuring && self.peers.has_quorum(|peer| peer.link.is_good()),
             is_damaged: self.condition.is_damaged,
             priority: self.succession.priority,
             unreachable: unreachable.map(|(member, _)| member).collect(),
             boot: Some(self.boot),
-            has_clear_room: self.condition.has_clear_room,
+            has_ample_room: self.condition.has_ample_room,
             needed_revision: self.condition.needed_revision,
         }
     }
@@ -317,11 +317,11 @@ impl Coordinator {
     /// Whether all members have room. Only valid on the leader. A member that is down counts only if it
     /// raised the alarm, so that no other failed member can keep writes blocked.
     pub(crate) fn all_have_room(&self, now: Time, raisers: &BTreeSet<MemberId>) -> bool {
-        self.condition.has_clear_room
+        self.condition.has_ample_room
             && self.peers.with_role(Role::holds_data).all(|(member, peer)| {
                 match self.peers.is_silent(now, member) {
                     true => !raisers.contains(&member),
-                    false => peer.report.as_ref().is_some_and(|report| report.has_clear_room),
+                    false => peer.report.as_ref().is_some_and(|report| report.has_ample_room),
                 }
             })
     }

@@ -122,7 +122,7 @@ impl Context<'_> {
     }
 
     /// Finds a term that has different leaders in the sender's log and in this member's.
-    fn term_of_two_leaders(&self, message: &RaftMessage) -> Option<u64> {
+    fn conflicting_term(&self, message: &RaftMessage) -> Option<u64> {
         let differs = |term, theirs: Option<EpochId>| {
             theirs.is_some_and(|theirs| self.epoch_id(term).is_some_and(|own| own != theirs))
         };
@@ -272,7 +272,7 @@ impl Integrity {
                 "entry {index} of term {term} on leader {from} contradicts this member's log"
             ));
         }
-        if let Some(term) = cx.term_of_two_leaders(message) {
+        if let Some(term) = cx.conflicting_term(message) {
             let evidence = format!("member {from} has other entries of term {term}");
             if !is_from_leader(message) || message.term < cx.raft.term() {
                 return Err(explain(&evidence, CONTINUING));
@@ -376,7 +376,7 @@ impl Integrity {
         }
         let Some((index, verdict)) = verdict::judge(&own, theirs) else {
             if !is_reply && own.other == Standing::Member {
-                self.hashes.repeat_to(from, &mut self.actions);
+                self.hashes.resend_to(from, &mut self.actions);
             }
             return;
         };

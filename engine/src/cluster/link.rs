@@ -5,11 +5,11 @@ use crate::time::Time;
 
 /// A link is bad with this many late probes among the last 16, or this many separate incidents among all 64.
 /// TCP hides much packet loss, so a lossy link is often on time.
-const LATE_WHEN_BAD: u32 = 4;
-const SAMPLES_WHEN_GOOD: u32 = 8;
+const BAD_LINK_LATE_PROBES: u32 = 4;
+const GOOD_LINK_SAMPLES_MIN: u32 = 8;
 /// Lower than the number of checks that a slow WAL must persist for, so that a dead link is detected before
 /// the resulting handover.
-const UNANSWERED_WHEN_DEAD: u32 = 3;
+const DEAD_LINK_MISSED_PROBES: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
@@ -55,22 +55,22 @@ impl Link {
 
     /// Whether a recent probe was late. It examines fewer samples than `is_good` needs, so an outage has aged
     /// out by the time the returning member has measured its links.
-    pub(super) fn was_just_late(self) -> bool {
-        self.late.trailing_zeros() < SAMPLES_WHEN_GOOD - 2
+    pub(super) fn was_recently_late(self) -> bool {
+        self.late.trailing_zeros() < GOOD_LINK_SAMPLES_MIN - 2
     }
 
     /// Whether the link is bad. It must also be suspect, because other links are rarely probed and their old
     /// incidents would count for too long.
     pub(super) fn is_bad(self) -> bool {
-        self.is_suspect() && self.faults() >= LATE_WHEN_BAD
+        self.is_suspect() && self.faults() >= BAD_LINK_LATE_PROBES
     }
 
     pub(super) fn is_dead(self) -> bool {
-        self.unanswered >= UNANSWERED_WHEN_DEAD
+        self.unanswered >= DEAD_LINK_MISSED_PROBES
     }
 
     pub(super) fn is_good(self) -> bool {
-        self.samples >= SAMPLES_WHEN_GOOD && self.faults() <= 1
+        self.samples >= GOOD_LINK_SAMPLES_MIN && self.faults() <= 1
     }
 }
 

@@ -105,7 +105,7 @@ impl Peers {
         member != self.me && now.ms_since(since) >= self.timing.silence_ms
     }
 
-    pub(super) fn hears_nobody(&self, now: Time) -> bool {
+    pub(super) fn are_all_silent(&self, now: Time) -> bool {
         let last = self.iter().filter_map(|(_, peer)| peer.heard_at).fold(self.listening_since, Time::max);
         now.ms_since(last) >= self.timing.quorum_check_ms
     }

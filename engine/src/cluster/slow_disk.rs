@@ -3,7 +3,7 @@
 //! Doing so costs a copy of each write until the member has synced it, so the slowness must persist, and the
 //! alternative must be much faster.
 
-use super::timing::{ADVANTAGE, DEGRADED_WAL_MS, Timing};
+use super::timing::{FASTER_DISK_FACTOR, DEGRADED_WAL_MS, Timing};
 use crate::time::Time;
 
 /// Several samples are needed, because a single slow sync stays in a member's reports until its next sync.
@@ -24,7 +24,7 @@ impl SlowDisk {
         // make degraded mode flap.
         let limit_ms = match self.is_slow(now, timing) {
             true => others_ms.saturating_add(others_ms / 4),
-            false => others_ms.saturating_mul(ADVANTAGE),
+            false => others_ms.saturating_mul(FASTER_DISK_FACTOR),
         };
         if wal_ms < DEGRADED_WAL_MS.max(limit_ms) {
             self.samples = 0;

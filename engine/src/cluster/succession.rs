@@ -20,7 +20,7 @@
 use super::condition::{Condition, DiskWork};
 use super::peers::{Peer, Peers};
 use super::role::Role;
-use super::timing::{ADVANTAGE, SLOW_WAL_MS, Timing};
+use super::timing::{FASTER_DISK_FACTOR, SLOW_WAL_MS, Timing};
 use crate::ids::MemberId;
 use crate::peer_message::Report;
 use crate::raft::Follower;
@@ -29,12 +29,12 @@ use crate::time::Time;
 /// The fsyncs in a checkpoint: a value file, an index run, its parity, a manifest and their two directories.
 const CHECKPOINT_SYNCS: u64 = 6;
 /// A handover within this many rest periods after the last one doubles the rest period.
-const RELAPSE_RESTS: u64 = 4;
+const RELAPSE_COOLDOWNS: u64 = 4;
 /// How many times the waiting period for a preferred member can double. The backoff bounds the elections that
 /// a crash-looping member causes.
 const DOUBLINGS_MAX: u32 = 8;
 /// After this many waiting periods without a handover, the period resets to its minimum.
-const CALM_WAITS: u64 = 8;
+const RESET_AFTER_WAITS: u64 = 8;
 
 /// Why a leader hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl Evidence<'_> {
     fn fitness(&self, peer: &Peer) -> [bool; 5] {
         peer.report.as_ref().map_or([true; 5], |report| {
             let cuts_off = report.unreachable.iter().any(|member| self.peers.is_reachable(self.now, *member));
-            [!report.is_stalled, !report.is_damaged, !report.is_full, !cuts_off, !report.is_resting]
+            [!report.is_stalled, !report.is_damaged, !report.is_full, !cuts_off, !report.is_in_cooldown]
         })
     }
 
@@ -172,8 +172,8 @@ pub(super) struct Succession {
     bad_links_since: Option<Time>,
     /// The last handover for a fault in this term, and when it began.
     attempt: Option<(Handover, Time)>,
-    rest_ms: u64,
-    rests_until: Time,
+    cooldown_ms: u64,
+    cooldown_until: Time,
     priority_doublings: u32,
     priority_moved_at: Time,
 }
@@ -187,8 +187,8 @@ impl Succession {
         (self.slow_wal_since, self.bad_links_since, self.attempt) = (None, None, None);
     }
 
-    pub(super) fn is_resting(&self, now: Time) -> bool {
-        now < self.rests_until
+    pub(super) fn is_in_cooldown(&self, now: Time) -> bool {
+        now < self.cooldown_until
     }
 
     /// The live voters with a higher priority than this leader.
@@ -203,7 +203,7 @@ impl Succession {
         let has_bad_links = !peers.has_quorum(|peer| !peer.link.is_bad());
         self.slow_wal_since = since(self.slow_wal_since, condition.is_wal_slow());
         self.bad_links_since = since(self.bad_links_since, has_bad_links);
-        if now.ms_since(self.priority_moved_at) / CALM_WAITS >= self.priority_wait_ms(timing) {
+        if now.ms_since(self.priority_moved_at) / RESET_AFTER_WAITS >= self.priority_wait_ms(timing) {
             self.priority_doublings = 0;
         }
     }
@@ -247,7 +247,7 @@ impl Succession {
     /// Whether this leader has the problem and the voter does not.
     fn is_better(&self, cause: HandoverCause, voter: (&Follower, &Peer), evidence: &Evidence<'_>) -> bool {
         let ((follower, peer), &Evidence { now, timing, condition, peers, .. }) = (voter, evidence);
-        let was_cut_off = || peers.hears_nobody(now) && !peers.is_silent(now, follower.id);
+        let was_cut_off = || peers.are_all_silent(now) && !peers.is_silent(now, follower.id);
         let Some(report) = &peer.report else {
             // Earlier releases send no reports. Later ones report a full disk without being probed.
             return match cause {
@@ -259,7 +259,7 @@ impl Succession {
                 _ => false,
             };
         };
-        let beats = |work, own_ms| expected_ms(report, work).saturating_mul(ADVANTAGE) <= own_ms;
+        let beats = |work, own_ms| expected_ms(report, work).saturating_mul(FASTER_DISK_FACTOR) <= own_ms;
         let has_lasted = |since: Option<Time>, ms| since.is_some_and(|at| now.ms_since(at) >= ms);
         match cause {
             HandoverCause::HearsNobody => was_cut_off(),
@@ -269,7 +269,7 @@ impl Succession {
                 let own_ms = condition.latency(work).pending_ms(report.probed_at);
                 probe!(
                     "stale_latency_ignored",
-                    report.latency_ms[work as usize] <= own_ms / ADVANTAGE && !beats(work, own_ms)
+                    report.latency_ms[work as usize] <= own_ms / FASTER_DISK_FACTOR && !beats(work, own_ms)
                 );
                 match work {
                     // A write that starts a segment takes five syncs on any disk.
@@ -291,7 +291,7 @@ impl Succession {
             HandoverCause::BadLinks => {
                 has_lasted(self.bad_links_since, timing.bad_links_ms)
                     && report.has_good_links
-                    && peer.link.was_just_late()
+                    && peer.link.was_recently_late()
             }
             HandoverCause::Priority => has_lasted(peer.preferred_since, self.priority_wait_ms(timing)),
         }
@@ -315,11 +315,11 @@ impl Succession {
             }
             _ => {
                 if self.attempt.replace((handover, now)).is_none() {
-                    let is_relapse = now < self.rests_until.plus_ms(RELAPSE_RESTS * self.rest_ms);
-                    self.rest_ms =
-                        if is_relapse { (2 * self.rest_ms).min(timing.rest_ms_max) } else { timing.rest_ms };
+                    let is_relapse = now < self.cooldown_until.plus_ms(RELAPSE_COOLDOWNS * self.cooldown_ms);
+                    self.cooldown_ms =
+                        if is_relapse { (2 * self.cooldown_ms).min(timing.cooldown_ms_max) } else { timing.cooldown_ms };
                 }
-                self.rests_until = now.plus_ms(self.rest_ms);
+                self.cooldown_until = now.plus_ms(self.cooldown_ms);
             }
         }
     }

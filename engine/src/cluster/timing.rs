@@ -10,7 +10,7 @@ const CHECK_MS_MIN: u64 = 100;
 pub(super) const SLOW_WAL_MS: u64 = 50;
 /// Another disk must be this many times as fast to be preferred. Group commit alone can double a write's
 /// latency.
-pub(super) const ADVANTAGE: u64 = 4;
+pub(super) const FASTER_DISK_FACTOR: u64 = 4;
 /// A cluster with a witness does not keep waiting for a data member whose WAL writes take this long.
 pub(super) const DEGRADED_WAL_MS: u64 = 100;
 
@@ -29,7 +29,7 @@ pub(super) struct Timing {
     /// Raft ticks between two checks.
     pub(super) check_ticks: u64,
     /// A check that is delayed by more than this is not used to score the links.
-    pub(super) punctual_ms: u64,
+    pub(super) check_delay_ms_max: u64,
     /// A disk operation that clients wait for counts as stalled after this time, well before they would time
     /// out.
     pub(super) stall_ms: u64,
@@ -48,8 +48,8 @@ pub(super) struct Timing {
     /// A stall of this length is urgent, a report of this age is obsolete, and a failed handover is retried.
     pub(super) patience_ms: u64,
     /// The initial cooldown after a handover.
-    pub(super) rest_ms: u64,
-    pub(super) rest_ms_max: u64,
+    pub(super) cooldown_ms: u64,
+    pub(super) cooldown_ms_max: u64,
     /// How long a preferred member must be healthy before it first takes over, so that it does not hand
     /// leadership back.
     pub(super) stable_ms: u64,
@@ -65,7 +65,7 @@ impl Timing {
             silence_ms: election_ms.saturating_mul(2),
             quorum_check_ms: election_ms / heartbeat_ms * heartbeat_ms,
             check_ticks: CHECK_MS_MIN.div_ceil(heartbeat_ms),
-            punctual_ms: heartbeat_ms.max(CHECK_MS_MIN) / 4,
+            check_delay_ms_max: heartbeat_ms.max(CHECK_MS_MIN) / 4,
             stall_ms: (election_ms.saturating_mul(3) / 10).max(3 * CHECK_MS_MIN),
             window_ms: windows(1),
             checkpoint_ms: windows(5),
@@ -74,8 +74,8 @@ impl Timing {
             measuring_ms: windows(5),
             bad_links_ms: windows(2),
             patience_ms: windows(2),
-            rest_ms: windows(30),
-            rest_ms_max: windows(3600),
+            cooldown_ms: windows(30),
+            cooldown_ms_max: windows(3600),
             stable_ms: windows(10),
         }
     }

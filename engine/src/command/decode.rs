@@ -23,7 +23,7 @@ const COMMAND_BYTES_MIN: usize = 8 + 4 + 8 + 1 + 1 + 1;
 /// The maximum capacity preallocated for a list of compares or operations. Most lists are shorter. Without
 /// preallocation, a list of one item would reserve four, which dominates the memory of heavily nested
 /// transactions.
-const ITEMS_AT_ONCE: usize = 8;
+const PREALLOCATED_ITEMS_MAX: usize = 8;
 
 /// Decodes the commands of an entry. Keys and values are slices of `entry`, and must be copied if they are
 /// retained.
@@ -228,7 +228,7 @@ fn decode_list<T>(
 ) -> Result<Vec<T>, DecodeError> {
     let count = from.count(what, bytes_min)?;
     // Trusting `count` could allocate a hundred times the input size on each of 200 nesting levels.
-    let mut items = Vec::with_capacity(count.min(ITEMS_AT_ONCE));
+    let mut items = Vec::with_capacity(count.min(PREALLOCATED_ITEMS_MAX));
     for _ in 0..count {
         items.push(decode_item(from)?);
     }

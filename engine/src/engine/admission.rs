@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 /// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than
 /// protobuf.
-const LAYOUT_OVERHEAD_MAX_BYTES: usize = 2 << 20;
+const LAYOUT_OVERHEAD_BYTES_MAX: usize = 2 << 20;
 /// The overhead of a put beyond its key and value, as counted by etcd's quota.
 const PUT_COST_BYTES: u64 = 256;
 
@@ -73,7 +73,7 @@ impl Engine {
 
     /// Whether `admit_growth` would fail for a reason that a compaction or a disarm through another member
     /// may have just removed.
-    pub(super) fn seems_full(&self, command: &Command) -> bool {
+    pub(super) fn may_be_full(&self, command: &Command) -> bool {
         grows(command)
             && !self.is_out_of_space()
             && (self.state.has_alarm(AlarmKind::NoSpace) || self.is_over_quota(cost(command)))
@@ -81,7 +81,7 @@ impl Engine {
 
     /// Chooses the lease ID if the client has not, and raises the TTL to the minimum for this member's
     /// election timeout.
-    pub(super) fn decided_grant(&mut self, grant: LeaseGrantRequest) -> Command {
+    pub(super) fn resolve_grant(&mut self, grant: LeaseGrantRequest) -> Command {
         let id = if grant.id == LeaseId(0) { self.choose_lease_id() } else { grant.id };
         Command::LeaseGrant { id, ttl_secs: grant.ttl_secs.max(self.config.lease_ttl_secs_min()) }
     }
@@ -101,7 +101,7 @@ impl Engine {
 /// `--max-request-bytes` is accepted, unless it could not be read back.
 pub(super) fn admit_size(command: &Bytes, max_bytes: usize) -> Result<(), RequestError> {
     let fits_in_etcd = || {
-        command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES
+        command.len() - max_bytes <= LAYOUT_OVERHEAD_BYTES_MAX
             && decode(command.clone())
                 .ok()
                 .as_ref()

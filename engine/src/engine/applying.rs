@@ -58,13 +58,13 @@ impl Engine {
                 None => self.apply_entry(&entry, &mut keys_left),
             }
             self.note_phase();
-            self.checkpoints.version_is(self.state.cluster_version());
+            self.checkpoints.set_version(self.state.cluster_version());
             self.verify(Integrity::on_applied);
             self.report_hash();
             if was_staged {
                 // Compaction and checkpoints pause during staging, and the next entry may be staged as well.
                 self.run_compaction_slice();
-                self.ask_for_checkpoint();
+                self.request_checkpoint();
             }
         }
         self.backlog.end_turn(&self.state);
@@ -148,7 +148,7 @@ impl Engine {
             self.fail_clearing(notes, *error);
         }
         if let Some(id) = waiting {
-            self.answer_applied(id, &proposal.command, outcome, revision);
+            self.reply_to_applied(id, &proposal.command, outcome, revision);
         }
     }
 
@@ -168,7 +168,7 @@ impl Engine {
         proposal.id == self.own_id(proposal.id.number)
     }
 
-    fn answer_applied(
+    fn reply_to_applied(
         &mut self,
         id: RequestId,
         command: &Command,
@@ -198,11 +198,11 @@ impl Engine {
             Ok(Outcome::LeaseGrant(granted)) => Ok(Response::LeaseGrant(granted)),
             Ok(Outcome::LeaseRevoke) => Ok(Response::LeaseRevoke),
             Ok(Outcome::Alarm(alarms)) => Ok(Response::Alarm(alarms)),
-            Ok(Outcome::Members(members)) => return self.answer_change(id, members),
+            Ok(Outcome::Members(members)) => return self.reply_to_change(id, members),
             Ok(Outcome::Downgrade(version)) => Ok(Response::Downgrade(version)),
             Ok(Outcome::AuthChange) => Ok(Response::Auth(AuthResponse::Done)),
             Ok(Outcome::Authenticated(told)) => Ok(Response::Auth(AuthResponse::Authenticated(told))),
-            Ok(Outcome::OfAMember) => unreachable!("client request {id} waits for {command:?}"),
+            Ok(Outcome::Internal) => unreachable!("client request {id} waits for {command:?}"),
             Err(refusal) => Err(refusal),
         };
         if let Some(answer) = self.pending.answer(id, response) {

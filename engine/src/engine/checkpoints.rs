@@ -27,7 +27,7 @@ use crate::time::Time;
 
 /// The retry delay after a failed snapshot. The usual cause is a full disk, and a failed attempt costs as
 /// much as a successful one.
-const REST_MS: u64 = 10_000;
+const RETRY_MS: u64 = 10_000;
 
 /// This much log counts as `--snapshot-count` commands, which could otherwise add up to gigabytes. It is the
 /// size of one WAL segment, the minimum that a snapshot can free.
@@ -46,14 +46,14 @@ const WITNESS_ENTRIES_MAX: u64 = 4096;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoints {
     /// The last snapshot whose file is durable.
-    written: Place,
+    written: SnapshotPosition,
     /// The last snapshot whose log position is durable too. A restart begins from it.
-    vouched_for: Place,
-    being_written: Option<Place>,
+    durable: SnapshotPosition,
+    in_progress: Option<SnapshotPosition>,
     /// When the last snapshot began.
     began_at: Time,
     /// When to retry after a failed snapshot.
-    again_at: Option<Time>,
+    retry_at: Option<Time>,
     /// The last finished attempt ran out of disk space.
     has_failed: bool,
     /// The number of requested snapshots that are due immediately.
@@ -67,16 +67,16 @@ pub(super) struct Checkpoints {
 
 /// A snapshot's log position, and the release needed to start from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct SnapshotPosition {
     index: u64,
     /// The highest cluster version at or after this position. A member that starts from this snapshot must be
     /// able to read it.
     reader: Release,
 }
 
-impl Place {
-    fn of(index: u64, state: &State) -> Place {
-        Place { index, reader: state.cluster_version() }
+impl SnapshotPosition {
+    fn of(index: u64, state: &State) -> SnapshotPosition {
+        SnapshotPosition { index, reader: state.cluster_version() }
     }
 }
 
@@ -89,11 +89,11 @@ impl Checkpoints {
     /// Starts with no snapshot requested, and treats the recovered state as that of the last snapshot.
     pub(super) fn new(written: u64, state: &State) -> Checkpoints {
         Checkpoints {
-            written: Place::of(written, state),
-            vouched_for: Place::of(written, state),
-            being_written: None,
+            written: SnapshotPosition::of(written, state),
+            durable: SnapshotPosition::of(written, state),
+            in_progress: None,
             began_at: Time::ZERO,
-            again_at: None,
+            retry_at: None,
             has_failed: false,
             wanted: 0,
             state_bytes: state.mvcc.state_bytes(),
@@ -107,8 +107,8 @@ impl Checkpoints {
         self.written.index
     }
 
-    pub(super) fn is_being_written(&self) -> bool {
-        self.being_written.is_some()
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.in_progress.is_some()
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -124,21 +124,21 @@ impl Checkpoints {
     }
 
     /// Records the cluster version after an applied entry.
-    pub(super) fn version_is(&mut self, version: Release) {
-        for place in [&mut self.written, &mut self.vouched_for].into_iter().chain(&mut self.being_written) {
+    pub(super) fn set_version(&mut self, version: Release) {
+        for place in [&mut self.written, &mut self.durable].into_iter().chain(&mut self.in_progress) {
             place.reader = place.reader.max(version);
         }
     }
 
     pub(super) fn written(&mut self, index: u64) {
-        let done = self.being_written.take().filter(|done| done.index == index && index > self.written.index);
+        let done = self.in_progress.take().filter(|done| done.index == index && index > self.written.index);
         self.written = done.unwrap_or(self.written);
         self.has_failed = false;
     }
 
     pub(super) fn abandoned(&mut self, now: Time) {
-        self.being_written = None;
-        self.again_at = Some(now.plus_ms(REST_MS));
+        self.in_progress = None;
+        self.retry_at = Some(now.plus_ms(RETRY_MS));
         self.has_failed = true;
     }
 
@@ -150,8 +150,8 @@ impl Checkpoints {
     /// Records that the leader's snapshot has replaced the state. Until the WAL records this, a restart needs
     /// the skipped entries, which may come from any release up to `this`.
     pub(super) fn installed(&mut self, index: u64, state: &State, this: Release) {
-        self.vouched_for.reader = self.vouched_for.reader.max(this);
-        self.written = Place::of(index, state);
+        self.durable.reader = self.durable.reader.max(this);
+        self.written = SnapshotPosition::of(index, state);
         self.has_failed = false;
         (self.state_bytes, self.history_bytes) = (state.mvcc.state_bytes(), history_bytes(state));
         self.log_bytes = 0;
@@ -160,9 +160,9 @@ impl Checkpoints {
 }
 
 impl Engine {
-    pub(super) fn ask_for_checkpoint(&mut self) {
+    pub(super) fn request_checkpoint(&mut self) {
         if self.checkpoints.written.index <= self.raft.persisted_index() {
-            self.checkpoints.vouched_for = self.checkpoints.written;
+            self.checkpoints.durable = self.checkpoints.written;
         }
         let due = &self.checkpoints;
         let (index, _) = self.state.applied();
@@ -181,19 +181,19 @@ impl Engine {
                 && index >= due.written.index + WITNESS_ENTRIES_MAX.min(self.config.snapshot_commands_min)
             || values.is_paged()
                 && (values.active.size_bytes >= full_bytes || has_enough_bytes || has_shrunk || has_packed);
-        let is_due = match due.again_at {
-            Some(again_at) => self.now >= again_at || has_shrunk,
+        let is_due = match due.retry_at {
+            Some(retry_at) => self.now >= retry_at || has_shrunk,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
         };
         // A staged entry still appends to a copy of the write buffer.
-        if due.being_written.is_some() || index <= due.written.index || !is_due || self.backlog.is_staging() {
+        if due.in_progress.is_some() || index <= due.written.index || !is_due || self.backlog.is_staging() {
             return;
         }
         self.state.seal_buffer(0);
         self.checkpoints.began_at = self.now;
-        self.checkpoints.again_at = None;
+        self.checkpoints.retry_at = None;
         self.checkpoints.wanted = self.checkpoints.wanted.saturating_sub(1);
-        self.checkpoints.being_written = Some(Place::of(index, &self.state));
+        self.checkpoints.in_progress = Some(SnapshotPosition::of(index, &self.state));
         probe!("checkpoint_requested");
         probe!("checkpoint_due_by_bytes", is_outweighed && !has_enough_commands);
         probe!("checkpoint_during_compaction", self.state.mvcc.is_sweeping());
@@ -207,11 +207,11 @@ impl Engine {
 
     /// Times the checkpoint, and stops a follower's intake of entries if flushes have fallen far behind.
     pub(super) fn note_checkpoint_progress(&mut self) {
-        let is_being_written = self.checkpoints.is_being_written();
-        if !is_being_written || self.effects.checkpoint.is_some() {
+        let is_in_progress = self.checkpoints.is_in_progress();
+        if !is_in_progress || self.effects.checkpoint.is_some() {
             self.cluster.condition.end(self.now, DiskWork::Checkpoint);
         }
-        if is_being_written {
+        if is_in_progress {
             self.cluster.condition.begin(self.now, DiskWork::Checkpoint);
         }
         self.note_disk_pressure();
@@ -224,13 +224,13 @@ impl Engine {
         let due = &self.checkpoints;
         self.state.values().is_paged()
             && due.wanted > 0
-            && due.being_written.is_none()
+            && due.in_progress.is_none()
             && self.raft.last_index() <= due.written.index
     }
 
     /// The oldest release that can start from this member's data directory.
     pub(super) fn storage_version(&self) -> Release {
-        self.checkpoints.vouched_for.reader
+        self.checkpoints.durable.reader
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
         engine.state.begin_entry(2, 1, None);
         engine.checkpoints.applied(log_bytes);
         engine.checkpoints.applied_commands(1);
-        engine.ask_for_checkpoint();
+        engine.request_checkpoint();
         engine.effects.checkpoint.is_some()
     }
 

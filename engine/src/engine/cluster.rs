@@ -12,14 +12,14 @@ impl Engine {
         for action in std::mem::take(&mut self.cluster.actions) {
             match action {
                 Action::Send(to, message) => self.send(to, message),
-                Action::Reject(member, reason) => self.refuse(member, reason.to_owned()),
-                Action::SetReluctant(is_reluctant) => self.raft.set_reluctant(is_reluctant),
+                Action::Reject(member, reason) => self.reject_peer(member, reason.to_owned()),
+                Action::SetCampaignDelayed(is_campaign_delayed) => self.raft.set_campaign_delayed(is_campaign_delayed),
                 Action::RetainAfter(index) => self.raft.set_needed_after(index),
                 Action::SetSlow(members) => self.raft.set_slow_members(members),
                 Action::HandOver(handover) => {
                     self.handover = Some(handover);
                     match handover.cause {
-                        HandoverCause::HearsNobody => self.raft.urge_campaign(handover.to),
+                        HandoverCause::HearsNobody => self.raft.force_campaign(handover.to),
                         _ => self.transfer_to(handover.to),
                     }
                 }

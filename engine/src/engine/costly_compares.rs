@@ -110,7 +110,7 @@ impl Engine {
     /// does not hold other commands any longer.
     pub(super) fn release_abandoned_hold(&mut self) {
         let running = self.costly.running.as_ref();
-        if let Some(Waiting { queued, .. }) = running.filter(|running| !self.is_waited_for(&running.queued)) {
+        if let Some(Waiting { queued, .. }) = running.filter(|running| !self.has_waiting_client(&running.queued)) {
             self.proposals.forget(queued.id);
             self.costly.running = None;
             self.costly.is_holding = false;
@@ -122,7 +122,7 @@ impl Engine {
     pub(super) fn decide_compares(&mut self) -> Option<Bytes> {
         while self.costly.running.is_none() {
             let (first, _) = self.costly.waiting.front()?;
-            if !self.is_waited_for(&first.queued) {
+            if !self.has_waiting_client(&first.queued) {
                 self.proposals.forget(first.queued.id);
                 self.costly.finish_first();
                 continue;

@@ -2,7 +2,7 @@
 
 use super::{Engine, queries};
 use crate::cluster::integrity::{Action, Context, Integrity};
-use crate::cluster::{Evidence, two_histories};
+use crate::cluster::{Evidence, divergence_alarms};
 use crate::command::Command;
 use crate::peer_message::PeerBody;
 use crate::request::{Alarm, AlarmKind, Caller, RequestError, Response};
@@ -17,25 +17,25 @@ impl Engine {
         let Engine { now, config, state, raft, cluster, integrity, .. } = self;
         let result = event(integrity, Context { now: *now, config, state, raft, peers: &cluster.peers });
         if !self.integrity.actions.is_empty() {
-            self.carry_out_verdicts();
+            self.apply_verdicts();
         }
         result
     }
 
-    fn carry_out_verdicts(&mut self) {
+    fn apply_verdicts(&mut self) {
         for action in std::mem::take(&mut self.integrity.actions) {
             match action {
                 Action::Send(to, body) => self.send(to, body),
                 Action::Respond(message) => self.effects.send.push(message),
-                Action::Log(member, reason) => self.refuse(member, reason),
+                Action::Log(member, reason) => self.reject_peer(member, reason),
                 Action::Quarantine => self.raft.quarantine(),
                 Action::RaiseAlarm(member) => {
-                    two_histories(member)
+                    divergence_alarms(member)
                         .into_iter()
                         .for_each(|alarm| self.propose_own(Command::AlarmActivate(alarm)));
                 }
                 Action::RequestAlarm(leader) => {
-                    let commands = two_histories(self.config.member)
+                    let commands = divergence_alarms(self.config.member)
                         .map(|alarm| self.encode_own(0, Caller::Member, Command::AlarmActivate(alarm)).bytes);
                     self.send(leader, PeerBody::Forward(commands.into()));
                 }
@@ -61,7 +61,7 @@ impl Engine {
     pub(super) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = self.state.alarms.clone();
         if self.is_isolated() {
-            alarms.extend(two_histories(self.config.member));
+            alarms.extend(divergence_alarms(self.config.member));
         }
         alarms.into_iter().collect()
     }

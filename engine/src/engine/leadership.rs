@@ -6,7 +6,7 @@
 
 use super::Engine;
 use super::pending::WaitsFor;
-use super::reads::{Asker, WaitingRead};
+use super::reads::{Requester, WaitingRead};
 use crate::cluster::Role;
 use crate::ids::{MemberId, RequestId};
 use crate::request::{Caller, RequestError, Response};
@@ -77,7 +77,7 @@ impl Engine {
             // The previous leader may have dropped the pending requests.
             self.proposals.clear();
             self.costly.clear();
-            self.send_again(0);
+            self.requeue_in_flight(0);
             self.reads.leader_changed();
         }
         if is_leader {
@@ -96,7 +96,7 @@ impl Engine {
         for read in self.reads.take_for_leader() {
             probe!("read_lost_with_leadership");
             match read {
-                WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
+                WaitingRead::Member { from, attempt } => self.send_read_index_reply(from, attempt, None),
                 WaitingRead::Lease(asker, ..) => {
                     self.send_lease_response(asker, Err(RequestError::NotLeader))
                 }
@@ -117,7 +117,7 @@ impl Engine {
     /// Serves the lease requests that this member's clients sent before it became the leader.
     fn take_over_lease_requests(&mut self) {
         for (id, caller, request) in self.pending.take_unsent_lease_requests(self.now, self.now) {
-            self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
+            self.reads.push(WaitingRead::Lease(Requester::Client(id), caller, request));
         }
     }
 

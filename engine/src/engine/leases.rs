@@ -1,7 +1,7 @@
 //! The leader's handling of leases: keepalives, TTL checkpoints and expiry. See `crate::lease` for the rules.
 
 use super::pending::{WaitsFor, lease_of};
-use super::reads::{Asker, WaitingRead};
+use super::reads::{Requester, WaitingRead};
 use super::standby::is_held;
 use super::{Engine, queries};
 use crate::command::Command;
@@ -25,14 +25,14 @@ fn leases_per_command() -> usize {
 const ENDING_LEASES_MAX: usize = 2048;
 
 /// Keepalives that wait for their lease's TTL checkpoint to be cleared through the log.
-pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Asker>>;
+pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Requester>>;
 
 impl Engine {
     /// Routes a local client's lease request to the leader, which alone tracks deadlines.
     pub(super) fn route_lease_request(&mut self, id: RequestId, caller: Caller, request: LeaseRequest) {
         self.wait_for(id, WaitsFor::Lease { caller: caller.clone(), request, sent_at: self.now });
         if self.raft.is_leader() {
-            self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
+            self.reads.push(WaitingRead::Lease(Requester::Client(id), caller, request));
         } else if let Some(leader) = self.raft.leader() {
             let message = self.address(leader, PeerBody::LeaseRequest { id, caller, request });
             probe!("lease_asked_of_a_follower");
@@ -41,7 +41,7 @@ impl Engine {
     }
 
     /// Serves a lease request whose read index has been confirmed and applied.
-    pub(super) fn answer_about_lease(&mut self, asker: Asker, caller: &Caller, request: LeaseRequest) {
+    pub(super) fn serve_lease_request(&mut self, asker: Requester, caller: &Caller, request: LeaseRequest) {
         if !self.leadership.committed_in_term {
             return self.send_lease_response(asker, Err(RequestError::NotLeader));
         }
@@ -57,7 +57,7 @@ impl Engine {
         }
     }
 
-    fn keep_alive(&mut self, asker: Asker, id: LeaseId) {
+    fn keep_alive(&mut self, asker: Requester, id: LeaseId) {
         let grant = self.state.leases.get(id).map(Lease::grant);
         let Some(grant) = grant.filter(|_| !self.deadlines.is_expiring(id)) else {
             probe!("keepalive_too_late");
@@ -77,7 +77,7 @@ impl Engine {
         self.renew(id, &[asker]);
     }
 
-    fn renew(&mut self, id: LeaseId, askers: &[Asker]) {
+    fn renew(&mut self, id: LeaseId, askers: &[Requester]) {
         let granted = self.state.leases.get(id).map(|lease| lease.granted_ttl_secs);
         let ttl_secs = match granted {
             Some(ttl_secs) if self.deadlines.renewed(id, ttl_secs, self.now) => {
@@ -106,12 +106,12 @@ impl Engine {
     /// Sends a lease response to a local client or to the member that forwarded the request.
     pub(super) fn send_lease_response(
         &mut self,
-        asker: Asker,
+        asker: Requester,
         response: Result<LeaseResponse, RequestError>,
     ) {
         match asker {
-            Asker::Client(id) => self.on_lease_response(id, response),
-            Asker::Member(to, id) => {
+            Requester::Client(id) => self.on_lease_response(id, response),
+            Requester::Member(to, id) => {
                 self.send(to, PeerBody::LeaseResponse { id, response });
             }
         }
@@ -120,11 +120,11 @@ impl Engine {
     /// Passes the leader's response to the client, if it is still waiting. After `NotLeader`, the request is
     /// retried with the next leader.
     pub(super) fn on_lease_response(&mut self, id: RequestId, response: Result<LeaseResponse, RequestError>) {
-        let Some(request) = self.pending.asked(id) else {
+        let Some(request) = self.pending.lease_request(id) else {
             return;
         };
         let answer = match (response, request) {
-            (Err(RequestError::NotLeader), _) => return self.pending.ask_again(id, self.now),
+            (Err(RequestError::NotLeader), _) => return self.pending.schedule_retry(id, self.now),
             (Err(error), _) => Err(error),
             (Ok(LeaseResponse::KeepAlive { ttl_secs }), LeaseRequest::KeepAlive(lease)) => {
                 Ok(Response::LeaseKeepAlive { id: lease, ttl_secs })
@@ -184,13 +184,13 @@ impl Engine {
 
     /// Whether the lease timers run. They pause while the maximum number of expiries is waiting to be
     /// applied.
-    pub(super) fn do_lease_timers_run(&self) -> bool {
+    pub(super) fn are_lease_timers_active(&self) -> bool {
         self.leadership.committed_in_term && self.deadlines.ending() < ENDING_LEASES_MAX
     }
 
     /// Proposes commands to expire the leases that are due and to checkpoint remaining TTLs.
     pub(super) fn run_lease_timers(&mut self) {
-        if !self.do_lease_timers_run() {
+        if !self.are_lease_timers_active() {
             return;
         }
         let due = self.take_due_leases();

@@ -32,10 +32,10 @@ pub(super) struct Departure {
     /// When this member learned of its removal.
     since: Option<Time>,
     /// Another voter knows that the removal is committed.
-    others_know: bool,
-    /// The requests that wait for `others_know`, each with the remaining members for its response.
+    is_known_to_peer: bool,
+    /// The requests that wait for `is_known_to_peer`, each with the remaining members for its response.
     unanswered: Vec<(RequestId, Vec<Member>)>,
-    is_told: bool,
+    is_reported: bool,
     /// Neither this member's log nor its leader has confirmed the removal.
     is_unconfirmed: bool,
 }
@@ -59,7 +59,7 @@ impl Engine {
         let mut postponed = 0;
         while let Some(queued) = self.proposals.next_change() {
             let (id, bytes) = (queued.id, queued.command.bytes.clone());
-            if !self.is_waited_for(queued) {
+            if !self.has_waiting_client(queued) {
                 self.proposals.take_change();
                 self.proposals.forget(id);
                 continue;
@@ -106,7 +106,7 @@ impl Engine {
         self.proposals.take_change();
         probe!("change_refused_by_leader");
         self.leadership.was_handed_over &= !self.cluster.peers.has_witness();
-        self.propose_instead(&Proposal { command: Command::MembershipRefused(refusal), ..proposal });
+        self.propose_substitute(&Proposal { command: Command::MembershipRefused(refusal), ..proposal });
     }
 
     fn decide_change(&self, command: &Command) -> Verdict {
@@ -199,7 +199,7 @@ impl Engine {
 
     /// Asks the peers whether this member was removed. A voter finds out when it campaigns, but learners and
     /// witnesses never campaign.
-    pub(super) fn ask_whether_removed(&mut self) {
+    pub(super) fn probe_for_removal(&mut self) {
         if self.now < self.backoff.membership {
             return;
         }
@@ -207,7 +207,7 @@ impl Engine {
         let me = self.config.member;
         let campaigns = self.state.members().get(&me).is_some_and(|me| Role::of(me).may_lead())
             && !self.state.is_joining();
-        if campaigns || self.raft.leader_heard().is_some() || self.departure.others_know {
+        if campaigns || self.raft.leader_heard().is_some() || self.departure.is_known_to_peer {
             return;
         }
         for other in self.cluster.peers.ids(|_| true) {
@@ -221,14 +221,14 @@ impl Engine {
         if !self.state.is_joining() && !self.state.members().contains_key(&me) {
             self.departure.since.get_or_insert(self.now);
             // A follower has learned of the commit from its leader.
-            self.departure.others_know |= self.raft.leader().is_some_and(|leader| leader != me);
+            self.departure.is_known_to_peer |= self.raft.leader().is_some_and(|leader| leader != me);
         }
     }
 
     /// Replies to a membership request that was applied.
-    pub(super) fn answer_change(&mut self, id: RequestId, members: Vec<Member>) {
-        if self.departure.since.is_some() && !self.departure.others_know {
-            self.pending.change(id, WaitsFor::Others);
+    pub(super) fn reply_to_change(&mut self, id: RequestId, members: Vec<Member>) {
+        if self.departure.since.is_some() && !self.departure.is_known_to_peer {
+            self.pending.change(id, WaitsFor::RemovalAck);
             self.departure.unanswered.push((id, members));
         } else {
             self.reply(id, Ok(Response::MemberList(members)));
@@ -237,7 +237,7 @@ impl Engine {
 
     /// Handles a peer's notification that this member was removed.
     pub(super) fn on_removed(&mut self, from: MemberId) {
-        let led_until_then = self.departure.since.is_some() && !self.departure.others_know;
+        let led_until_then = self.departure.since.is_some() && !self.departure.is_known_to_peer;
         if led_until_then && self.state.members().get(&from).is_some_and(|from| from.is_learner) {
             // The voters may still need this member's vote.
             return;
@@ -252,13 +252,13 @@ impl Engine {
             self.departure.is_unconfirmed = true;
         }
         self.departure.since.get_or_insert(self.now);
-        self.departure.others_know = true;
+        self.departure.is_known_to_peer = true;
         for (id, members) in std::mem::take(&mut self.departure.unanswered) {
             self.reply(id, Ok(Response::MemberList(members)));
         }
         // The entry may never arrive, so also reply to the pending requests for this member's removal.
         let removal = MembershipChange::Remove(self.config.member);
-        for (id, command) in self.pending.changes_of_members() {
+        for (id, command) in self.pending.membership_changes() {
             let proposal = command::decode(command).expect("a command of this member's own");
             if matches!(proposal.command, Command::Membership(change, _) if change == removal) {
                 let mut left = self.state.members().clone();
@@ -277,13 +277,13 @@ impl Engine {
     /// A removed member exits once another voter knows of the removal, and its clients have had time to get
     /// their responses.
     pub(super) fn depart(&mut self) {
-        let Some(since) = self.departure.since.filter(|_| !self.departure.is_told) else { return };
+        let Some(since) = self.departure.since.filter(|_| !self.departure.is_reported) else { return };
         // The sender's history may arrive after its report of the removal.
         if self.departure.is_unconfirmed && self.integrity.is_disputed() {
             self.departure = Departure::default();
             self.raft.resume();
-        } else if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {
-            self.departure.is_told = true;
+        } else if self.departure.is_known_to_peer && since.plus_ms(self.config.election_timeout_ms) <= self.now {
+            self.departure.is_reported = true;
             probe!("member_left");
             self.effects.is_removed = true;
         }

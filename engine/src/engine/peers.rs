@@ -1,7 +1,7 @@
 //! Checks the sender of a peer message, and dispatches it.
 
 use super::Engine;
-use super::reads::{Asker, WaitingRead};
+use super::reads::{Requester, WaitingRead};
 use super::releases::check_entries;
 use crate::command::{self, Command, Proposal};
 use crate::effects::{LogLost, SnapshotVerdict};
@@ -34,7 +34,7 @@ impl Engine {
             if matches!(message.body, PeerBody::Raft(_))
                 && let Some(reason) = self.verify(|integrity, cx| integrity.on_rejected(cx, &message))
             {
-                return self.refuse(from, reason);
+                return self.reject_peer(from, reason);
             }
             // Do not respond to a hash: after a restart it precedes the pre-vote, which may show that the
             // sender must not exit.
@@ -46,7 +46,7 @@ impl Engine {
                 self.send(from, PeerBody::Removed);
             }
             probe!("sender_refused");
-            return self.refuse(from, reason);
+            return self.reject_peer(from, reason);
         }
         self.cluster.peers.heard(self.now, from);
         let envelope = PeerMessage { body: PeerBody::HearsNoLeader, ..message };
@@ -65,7 +65,7 @@ impl Engine {
             Message::StandbyEnded => self.end_standby(),
             Message::Roster(pieces) => {
                 if let Err(reason) = self.on_roster(from, &pieces) {
-                    self.refuse(from, reason);
+                    self.reject_peer(from, reason);
                 }
             }
             Plain(PeerBody::Raft(message)) => self.on_raft(&envelope, message),
@@ -80,9 +80,9 @@ impl Engine {
             Plain(PeerBody::ReadIndexReply { attempt, index }) => self.on_read_index_reply(attempt, index),
             Plain(PeerBody::LeaseRequest { id, caller, request }) => {
                 if self.raft.is_leader() {
-                    self.reads.push(WaitingRead::Lease(Asker::Member(from, id), caller, request));
+                    self.reads.push(WaitingRead::Lease(Requester::Member(from, id), caller, request));
                 } else {
-                    self.send_lease_response(Asker::Member(from, id), Err(RequestError::NotLeader));
+                    self.send_lease_response(Requester::Member(from, id), Err(RequestError::NotLeader));
                 }
             }
             Plain(PeerBody::LeaseResponse { id, response }) => self.on_lease_response(id, response),
@@ -99,12 +99,12 @@ impl Engine {
         // Check the history first, because a second history may also come from a later release.
         if let Err(reason) = self.verify(|integrity, cx| integrity.check_raft(cx, from, &message)) {
             self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
-            return self.refuse(from, reason);
+            return self.reject_peer(from, reason);
         }
         if let Err(too_new) = check_entries(&message.entries, self.config.release) {
             probe!("entry_of_a_later_release_refused");
             if message.index <= self.raft.last_index() {
-                return self.refuse(from, too_new.to_string());
+                return self.reject_peer(from, too_new.to_string());
             }
             // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot
             // that way.
@@ -130,7 +130,7 @@ impl Engine {
                 }
                 _ => {}
             }
-            self.refuse(from, refused.to_string());
+            self.reject_peer(from, refused.to_string());
         }
     }
 
@@ -206,7 +206,7 @@ impl Engine {
         published.next()
     }
 
-    pub(super) fn refuse(&mut self, from: MemberId, reason: String) {
+    pub(super) fn reject_peer(&mut self, from: MemberId, reason: String) {
         self.effects.refused.push((from, reason));
     }
 
@@ -222,11 +222,11 @@ impl Engine {
             }
             match command::decode(command.clone()) {
                 Ok(proposal) if proposal.id.member == from => self.take_forwarded(&proposal, &command),
-                Ok(proposal) => self.refuse(
+                Ok(proposal) => self.reject_peer(
                     from,
                     format!("forwarded command originates from another member, {}", proposal.id.member),
                 ),
-                Err(error) => self.refuse(from, format!("malformed forwarded command: {error}")),
+                Err(error) => self.reject_peer(from, format!("malformed forwarded command: {error}")),
             }
         }
     }
@@ -267,7 +267,7 @@ impl Engine {
             }
             Err(reason) => {
                 self.effects.received.push(SnapshotVerdict::Refused);
-                self.refuse(from, reason);
+                self.reject_peer(from, reason);
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) struct PendingRequest {
     pub(super) id: RequestId,
     pub(super) since: Time,
     pub(super) until: Time,
-    pub(super) what: WaitsFor,
+    pub(super) waits_for: WaitsFor,
 }
 
 /// The event that a request is waiting for.
@@ -66,33 +66,33 @@ pub(super) enum WaitsFor {
     /// A leadership transfer (`leadership` tracks the target).
     Leader,
     /// Confirmation that another voter has learned of this member's removal.
-    Others,
+    RemovalAck,
 }
 
 impl PendingRequest {
     /// The error that the client gets regardless of the outcome, if any.
     pub(super) fn refusal(&self) -> Option<RequestError> {
-        match self.what {
+        match self.waits_for {
             WaitsFor::Command { refusal, .. } => refusal,
             WaitsFor::Read(_)
             | WaitsFor::Lease { .. }
             | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
-            | WaitsFor::Others => None,
+            | WaitsFor::RemovalAck => None,
         }
     }
 
     /// The number of the command that the request is waiting for.
     pub(super) fn command(&self) -> Option<u64> {
-        match self.what {
+        match self.waits_for {
             WaitsFor::Command { number, .. } => Some(number),
             WaitsFor::Read(_)
             | WaitsFor::Lease { .. }
             | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
-            | WaitsFor::Others => None,
+            | WaitsFor::RemovalAck => None,
         }
     }
 }
@@ -102,12 +102,12 @@ impl Pending {
         self.by_counter.len()
     }
 
-    pub(super) fn add(&mut self, id: RequestId, since: Time, until: Time, what: WaitsFor) {
-        if let WaitsFor::Command { number, .. } = &what {
+    pub(super) fn add(&mut self, id: RequestId, since: Time, until: Time, waits_for: WaitsFor) {
+        if let WaitsFor::Command { number, .. } = &waits_for {
             let before = self.commands.insert(*number, id.counter);
             assert_eq!(before, None, "command number {number} of request {id} was used before");
         }
-        let before = self.by_counter.insert(id.counter, PendingRequest { id, since, until, what });
+        let before = self.by_counter.insert(id.counter, PendingRequest { id, since, until, waits_for });
         assert!(before.is_none(), "request id {id} was used before");
     }
 
@@ -129,7 +129,7 @@ impl Pending {
 
     /// The command as this member has proposed or forwarded it.
     pub(super) fn command_of(&self, id: RequestId) -> Option<&Encoded> {
-        let WaitsFor::Command { command, .. } = &self.waiting(id)?.what else { return None };
+        let WaitsFor::Command { command, .. } = &self.waiting(id)?.waits_for else { return None };
         Some(command)
     }
 
@@ -174,10 +174,10 @@ impl Pending {
     }
 
     /// Changes the event that a request is waiting for.
-    pub(super) fn change(&mut self, id: RequestId, what: WaitsFor) {
+    pub(super) fn change(&mut self, id: RequestId, waits_for: WaitsFor) {
         if let Some(waiting) = self.by_counter.get_mut(&id.counter).filter(|waiting| waiting.id == id) {
             forget_command(&mut self.commands, waiting);
-            waiting.what = what;
+            waiting.waits_for = waits_for;
         }
     }
 
@@ -194,7 +194,7 @@ impl Pending {
 
     /// An applied compaction has no timeout, as in etcd: its duration depends on the size of the state.
     fn next_to_expire(&self) -> Option<&PendingRequest> {
-        self.by_counter.values().find(|waiting| !matches!(waiting.what, WaitsFor::Compaction))
+        self.by_counter.values().find(|waiting| !matches!(waiting.waits_for, WaitsFor::Compaction))
     }
 
     /// Whether a client is waiting for the command with this number.
@@ -206,7 +206,7 @@ impl Pending {
     /// them.
     pub(super) fn has_writes(&self) -> bool {
         self.commands.values().any(|counter| {
-            matches!(&self.by_counter[counter].what, WaitsFor::Command { command, .. } if !command.changes_members)
+            matches!(&self.by_counter[counter].waits_for, WaitsFor::Command { command, .. } if !command.changes_members)
         })
     }
 
@@ -221,8 +221,8 @@ impl Pending {
     }
 
     /// The pending membership changes.
-    pub(super) fn changes_of_members(&self) -> Vec<(RequestId, Bytes)> {
-        let waiting = self.by_counter.values().filter_map(|waiting| match &waiting.what {
+    pub(super) fn membership_changes(&self) -> Vec<(RequestId, Bytes)> {
+        let waiting = self.by_counter.values().filter_map(|waiting| match &waiting.waits_for {
             WaitsFor::Command { command, .. } if command.changes_members => {
                 Some((waiting.id, command.bytes.clone()))
             }
@@ -236,7 +236,7 @@ impl Pending {
     pub(super) fn take_unsent_commands(&mut self, sent_by: Time, now: Time) -> Vec<(u64, Encoded)> {
         let mut unsent = Vec::new();
         for waiting in self.by_counter.values_mut() {
-            if let WaitsFor::Command { number, command, sent_at, .. } = &mut waiting.what
+            if let WaitsFor::Command { number, command, sent_at, .. } = &mut waiting.waits_for
                 && *sent_at <= sent_by
             {
                 *sent_at = now;
@@ -254,7 +254,7 @@ impl Pending {
     ) -> Vec<(RequestId, Caller, LeaseRequest)> {
         let mut unsent = Vec::new();
         for waiting in self.by_counter.values_mut() {
-            if let WaitsFor::Lease { caller, request, sent_at } = &mut waiting.what
+            if let WaitsFor::Lease { caller, request, sent_at } = &mut waiting.waits_for
                 && *sent_at <= sent_by
             {
                 *sent_at = now;
@@ -266,42 +266,42 @@ impl Pending {
 
     /// Whether the request is waiting only for physical compaction.
     pub(super) fn waits_for_compaction(&self, id: RequestId) -> bool {
-        self.waiting(id).is_some_and(|waiting| matches!(waiting.what, WaitsFor::Compaction))
+        self.waiting(id).is_some_and(|waiting| matches!(waiting.waits_for, WaitsFor::Compaction))
     }
 
     /// The caller of a read, if the read is still pending.
     pub(super) fn reader(&self, id: RequestId) -> Option<Caller> {
-        match &self.waiting(id)?.what {
+        match &self.waiting(id)?.waits_for {
             WaitsFor::Read(caller) => Some(caller.clone()),
             WaitsFor::Command { .. }
             | WaitsFor::Lease { .. }
             | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
-            | WaitsFor::Others => None,
+            | WaitsFor::RemovalAck => None,
         }
     }
 
     /// Restarts the retry timer of a lease request that the leader could not serve, so that it is resent to
     /// the next leader.
-    pub(super) fn ask_again(&mut self, id: RequestId, now: Time) {
+    pub(super) fn schedule_retry(&mut self, id: RequestId, now: Time) {
         if let Some(waiting) = self.by_counter.get_mut(&id.counter).filter(|waiting| waiting.id == id)
-            && let WaitsFor::Lease { sent_at, .. } = &mut waiting.what
+            && let WaitsFor::Lease { sent_at, .. } = &mut waiting.waits_for
         {
             *sent_at = now;
         }
     }
 
     /// The lease request with this ID, if it is still pending.
-    pub(super) fn asked(&self, id: RequestId) -> Option<LeaseRequest> {
-        match self.waiting(id)?.what {
+    pub(super) fn lease_request(&self, id: RequestId) -> Option<LeaseRequest> {
+        match self.waiting(id)?.waits_for {
             WaitsFor::Lease { request, .. } => Some(request),
             WaitsFor::Command { .. }
             | WaitsFor::Read(_)
             | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
-            | WaitsFor::Others => None,
+            | WaitsFor::RemovalAck => None,
         }
     }
 }
@@ -353,7 +353,7 @@ mod tests {
         pending.add(id(2), at(10), at(60), command(8, remove));
         pending.add(id(3), at(20), at(70), WaitsFor::Read(Caller::Anonymous));
         assert_eq!((pending.next_at(), pending.len(), pending.commands_waiting()), (Some(at(50)), 3, 2));
-        let changes = pending.changes_of_members();
+        let changes = pending.membership_changes();
         assert_eq!(changes.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [id(2)]);
 
         assert_eq!(pending.take_command(7), Some(id(1)));
@@ -370,10 +370,10 @@ mod tests {
         let request = LeaseRequest::KeepAlive(LeaseId(5));
         let asked = WaitsFor::Lease { caller: Caller::Anonymous, request, sent_at: Time::ZERO };
         pending.add(id(1), Time::ZERO, Time::from_ms(900), asked);
-        pending.ask_again(id(1), Time::from_ms(100));
+        pending.schedule_retry(id(1), Time::from_ms(100));
         assert!(pending.take_unsent_lease_requests(Time::from_ms(99), Time::from_ms(99)).is_empty());
         assert_eq!(pending.take_unsent_lease_requests(Time::from_ms(100), Time::from_ms(200)).len(), 1);
-        assert_eq!(pending.asked(id(1)).map(lease_of), Some(LeaseId(5)));
+        assert_eq!(pending.lease_request(id(1)).map(lease_of), Some(LeaseId(5)));
     }
 
     #[test]

@@ -31,7 +31,7 @@ enum Limit {
 
 /// The space that one limit leaves for history.
 #[derive(Clone, Copy, Debug)]
-struct Room {
+struct Headroom {
     limit: Limit,
     /// The bytes that no compaction can free.
     live_bytes: u64,
@@ -78,7 +78,7 @@ impl Engine {
         }
     }
 
-    fn pressure(&self, room: Room) -> Option<Pressure> {
+    fn pressure(&self, room: Headroom) -> Option<Pressure> {
         let (compacted, delay) =
             (self.state.mvcc.compacted_revision(), if self.raft.is_leader() { 0 } else { STEP_PERCENT });
         if !self.exceeds(room, compacted, HIGH_PERCENT + delay) {
@@ -108,7 +108,7 @@ impl Engine {
 
     /// The room under a limit. `None` if usage is far below the limit, or if the live keys alone exceed it,
     /// so that a mistyped limit does not discard history needlessly.
-    fn room(&self, limit: Limit) -> Option<Room> {
+    fn room(&self, limit: Limit) -> Option<Headroom> {
         let (kept_bytes, is_paged) = (self.state.mvcc.state_bytes(), self.state.values().is_paged());
         let disk_bytes = if self.cluster.condition.is_full() { Some(0) } else { self.space.disk_bytes };
         let limit_bytes = match limit {
@@ -127,7 +127,7 @@ impl Engine {
                 (limit_bytes.saturating_sub(live_bytes / 2 * 3) / 2).max(2 * self.limits.buffer_bytes)
             }
         };
-        Some(Room { limit, live_bytes, history_bytes_max })
+        Some(Headroom { limit, live_bytes, history_bytes_max })
     }
 
     /// The bytes that count towards the limit after a compaction at this revision.
@@ -138,13 +138,13 @@ impl Engine {
         }
     }
 
-    fn exceeds(&self, room: Room, revision: i64, percent: u64) -> bool {
+    fn exceeds(&self, room: Headroom, revision: i64, percent: u64) -> bool {
         let history_bytes = self.used_bytes(room.limit, revision).saturating_sub(room.live_bytes);
         u128::from(history_bytes) * 100 > u128::from(room.history_bytes_max) * u128::from(percent)
     }
 
     /// The oldest revision at which a compaction leaves at most this percentage.
-    fn first_within(&self, room: Room, percent: u64) -> i64 {
+    fn first_within(&self, room: Headroom, percent: u64) -> i64 {
         let (mut too_old, mut enough) = (self.state.mvcc.compacted_revision(), self.state.mvcc.revision());
         while enough - too_old > 1 {
             let middle = too_old.midpoint(enough);

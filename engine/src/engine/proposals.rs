@@ -19,13 +19,13 @@ use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum number of entries proposed at once. More would only wait in Raft's queue.
-const ENTRIES_AT_ONCE: usize = 4;
+const PROPOSED_ENTRIES_MAX: usize = 4;
 /// This member's commands are encoded into shared buffers of this size. A larger command gets its own buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// The approximate maximum size of the commands in a forwarded frame. A single command may exceed it.
 const FORWARD_BYTES: usize = 256 * 1024;
 /// The maximum number of commands cancelled by one frame, which makes 64 KiB.
-const CANCELLED_AT_ONCE: usize = 8192;
+const CANCELS_PER_FRAME_MAX: usize = 8192;
 
 /// Commands that wait to be proposed or forwarded.
 #[derive(Debug)]
@@ -151,7 +151,7 @@ impl Engine {
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
         // The only member of a cluster has applied everything that was acknowledged.
         let is_current = self.state.members().len() == 1 && self.state.applied().0 == self.raft.committed();
-        if !is_current && self.seems_full(&command) && self.raft.leader().is_some() {
+        if !is_current && self.may_be_full(&command) && self.raft.leader().is_some() {
             self.read(id, caller, WaitingRead::Write(id, Box::new(command)));
         } else {
             self.propose_now(id, caller, command);
@@ -192,8 +192,8 @@ impl Engine {
             self.push_reply(id, Err(refusal));
             return None;
         }
-        let what = WaitsFor::Command { number, command: command.clone(), sent_at: self.now, refusal };
-        self.pending.add(id, since, until, what);
+        let waits_for = WaitsFor::Command { number, command: command.clone(), sent_at: self.now, refusal };
+        self.pending.add(id, since, until, waits_for);
         self.proposals.push(self.own_id(number), self.now, command);
         Some(number)
     }
@@ -234,7 +234,7 @@ impl Engine {
     }
 
     /// Queues a substitute for a command that this leader will not propose, under the same ID.
-    pub(super) fn propose_instead(&mut self, proposal: &Proposal) {
+    pub(super) fn propose_substitute(&mut self, proposal: &Proposal) {
         let bytes = encode(&mut self.proposals.buffer, proposal);
         self.proposals.push(proposal.id, self.now, encoded(bytes, &proposal.command));
     }
@@ -250,7 +250,7 @@ impl Engine {
             }
         } else if let Some(leader) = self.raft.leader() {
             self.forward(leader);
-            for numbers in cancelled.chunks(CANCELLED_AT_ONCE) {
+            for numbers in cancelled.chunks(CANCELS_PER_FRAME_MAX) {
                 let body = PeerBody::CancelForward { boot: self.own_id(0).boot, numbers: numbers.to_vec() };
                 self.send(leader, body);
             }
@@ -262,7 +262,7 @@ impl Engine {
     fn is_catching_up(&self) -> bool {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
             || self.raft.is_backlogged()
-            || self.are_buffers_full() && self.checkpoints.is_being_written()
+            || self.are_buffers_full() && self.checkpoints.is_in_progress()
     }
 
     /// Whether commands were queued after this turn's forward.
@@ -294,7 +294,7 @@ impl Engine {
 
     fn propose_entries(&mut self) {
         self.proposals.rejected_at = None;
-        for _ in 0..ENTRIES_AT_ONCE {
+        for _ in 0..PROPOSED_ENTRIES_MAX {
             self.release_abandoned_hold();
             if !self.can_propose_more() {
                 return;
@@ -337,7 +337,7 @@ impl Engine {
         while taken.len() < commands_max
             && let Some(queued) = self.proposals.queue.front()
         {
-            if !self.is_waited_for(queued) {
+            if !self.has_waiting_client(queued) {
                 let unwanted = queued.id;
                 probe!("abandoned_command_dropped");
                 self.proposals.queue.pop_front();
@@ -356,7 +356,7 @@ impl Engine {
     /// Whether a client is still waiting for the command. Other members cancel their abandoned commands, but
     /// cannot if they are down or partitioned, so a forwarded command also expires after this member's
     /// request timeout.
-    pub(super) fn is_waited_for(&self, queued: &Queued) -> bool {
+    pub(super) fn has_waiting_client(&self, queued: &Queued) -> bool {
         let id = queued.id;
         if id.number == 0 {
             return true;
@@ -384,17 +384,17 @@ impl Engine {
     /// may be lost. A leader has nothing to resend, because its own commands stay in its queue or log. Runs
     /// only once per heartbeat interval, because it scans all pending requests, and only if there is a
     /// leader.
-    pub(super) fn repeat_forwards(&mut self) {
+    pub(super) fn retry_forwards(&mut self) {
         if self.raft.is_leader() || self.raft.leader().is_none() || self.now < self.backoff.forwards {
             return;
         }
         self.backoff.forwards = self.now.plus_ms(self.config.heartbeat_interval_ms);
-        self.send_again(self.config.election_timeout_ms);
+        self.requeue_in_flight(self.config.election_timeout_ms);
     }
 
     /// Requeues the commands whose outcome is unknown. The dedup window drops those that were already
     /// applied.
-    pub(super) fn send_again(&mut self, sent_before_ms: u64) {
+    pub(super) fn requeue_in_flight(&mut self, sent_before_ms: u64) {
         let sent_by = Time::from_ms(self.now.as_ms().saturating_sub(sent_before_ms));
         for (number, command) in self.pending.take_unsent_commands(sent_by, self.now) {
             probe!("forward_repeated");

@@ -7,10 +7,10 @@ use crate::release::Release;
 use crate::request::{Alarm, AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, RequestError, Response};
 use crate::state::State;
 
-type Answer = Result<Response, RequestError>;
+type QueryResult = Result<Response, RequestError>;
 
-pub(super) fn member_list(state: &State, caller: &Caller) -> Answer {
-    state.authorize_somebody(caller)?;
+pub(super) fn member_list(state: &State, caller: &Caller) -> QueryResult {
+    state.authorize_any_user(caller)?;
     Ok(Response::MemberList(state.members().values().cloned().collect()))
 }
 
@@ -19,24 +19,24 @@ pub(super) fn alarm_list(
     mut alarms: Vec<Alarm>,
     caller: &Caller,
     kind: Option<AlarmKind>,
-) -> Answer {
-    state.authorize_somebody(caller)?;
+) -> QueryResult {
+    state.authorize_any_user(caller)?;
     alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     Ok(Response::Alarm(alarms))
 }
 
-pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) -> Answer {
+pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) -> QueryResult {
     state.authorize_administrator(caller)?;
     state.admits_downgrade(to)?;
     Ok(Response::Downgrade(state.cluster_version()))
 }
 
 /// For the requests that `auth::is_served_locally` selects.
-pub(super) fn answer_auth(state: &State, caller: &Caller, request: &AuthRequest) -> Answer {
+pub(super) fn serve_auth(state: &State, caller: &Caller, request: &AuthRequest) -> QueryResult {
     let answer = match request {
         AuthRequest::PasswordOf(name) => state.auth().password_of(name).map(AuthResponse::Password),
         AuthRequest::MayAdminister => state.authorize_administrator(caller).map(|()| AuthResponse::Done),
-        AuthRequest::IsSomebody => state.authorize_somebody(caller).map(|()| AuthResponse::Done),
+        AuthRequest::IsSomebody => state.authorize_any_user(caller).map(|()| AuthResponse::Done),
         AuthRequest::Change(_) | AuthRequest::Authenticate(_) | AuthRequest::Read(_) => {
             unreachable!("{request:?} is answered once it is confirmed or applied")
         }
@@ -44,7 +44,7 @@ pub(super) fn answer_auth(state: &State, caller: &Caller, request: &AuthRequest)
     answer.map(Response::Auth)
 }
 
-pub(super) fn read_auth(state: &State, caller: &Caller, read: &AuthRead) -> Answer {
+pub(super) fn read_auth(state: &State, caller: &Caller, read: &AuthRead) -> QueryResult {
     state.authorize_auth_read(caller, read)?;
     state.auth().read(read).map(Response::Auth)
 }

@@ -63,13 +63,13 @@ impl Engine {
     pub(super) fn measure_space(&mut self) {
         if self.now >= self.quota.measure_at {
             self.quota.measure_at = self.now.plus_ms(self.config.election_timeout_ms / 2);
-            self.cluster.condition.has_clear_room =
-                self.state.has_alarm(AlarmKind::NoSpace) && self.has_clear_room();
+            self.cluster.condition.has_ample_room =
+                self.state.has_alarm(AlarmKind::NoSpace) && self.has_ample_room();
             self.cluster.condition.needed_revision = self.watches.oldest_unsent_revision();
         }
     }
 
-    fn has_clear_room(&self) -> bool {
+    fn has_ample_room(&self) -> bool {
         let is_clear = |bytes: u64, limit_bytes: u64| {
             u128::from(bytes) * 100 <= u128::from(limit_bytes) * u128::from(CLEAR_PERCENT)
         };

@@ -65,7 +65,7 @@ impl Engine {
         };
         probe!("snapshot_installed");
         probe!("snapshot_installed_during_compaction", self.state.mvcc.is_sweeping());
-        probe!("snapshot_installed_during_checkpoint", self.checkpoints.is_being_written());
+        probe!("snapshot_installed_during_checkpoint", self.checkpoints.is_in_progress());
         probe!("snapshot_installed_under_watchers", self.watches.has_watchers());
         probe!("snapshot_installed_while_clients_wait", self.pending.len() > 0);
         let applied_before = self.state.applied().0;

@@ -63,7 +63,7 @@ impl Engine {
             applied: self.state.applied().0,
             is_linearizable: self
                 .raft
-                .read_index_alone()
+                .single_voter_read_index()
                 .is_some_and(|index| index <= self.state.applied().0),
         })
     }

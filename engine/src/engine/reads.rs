@@ -56,7 +56,7 @@ pub(super) enum WaitingRead {
     /// A client's read of users or roles.
     Auth(RequestId, AuthRead),
     /// On the leader: a lease request from a local client, or forwarded by another member.
-    Lease(Asker, Caller, LeaseRequest),
+    Lease(Requester, Caller, LeaseRequest),
     /// On the leader: another member's read index request.
     Member {
         /// The requesting member.
@@ -68,7 +68,7 @@ pub(super) enum WaitingRead {
 
 /// The origin of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// A client of this member.
     Client(RequestId),
     /// A client of another member.
@@ -77,7 +77,7 @@ pub(super) enum Asker {
 
 #[derive(Debug)]
 struct Round {
-    question: Question,
+    kind: RoundKind,
     since: Time,
     /// This member's applied index when the round began.
     applied: u64,
@@ -85,7 +85,7 @@ struct Round {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Question {
+enum RoundKind {
     /// The leader's request to a quorum.
     Quorum(ReadTicket),
     /// A follower's request to the leader, with the number of the first attempt.
@@ -113,7 +113,7 @@ impl Reads {
     }
 
     /// Abandons the current round, and moves its reads to the next one.
-    fn give_up_round(&mut self) {
+    fn abandon_round(&mut self) {
         if let Some(round) = self.round.take() {
             self.waiting.extend(round.reads);
         }
@@ -122,24 +122,24 @@ impl Reads {
     /// Abandons a follower's round after a change of leader or term. The next round is sent to the new
     /// leader.
     pub(super) fn leader_changed(&mut self) {
-        if self.round.as_ref().is_some_and(|round| matches!(round.question, Question::Leader(_))) {
+        if self.round.as_ref().is_some_and(|round| matches!(round.kind, RoundKind::Leader(_))) {
             probe!("read_index_across_leader_change");
-            self.give_up_round();
+            self.abandon_round();
         }
     }
 
     pub(super) fn dropped(&mut self, tickets: &[ReadTicket]) {
-        let is_dropped = self.round.as_ref().is_some_and(|round| match round.question {
-            Question::Quorum(ticket) => tickets.contains(&ticket),
-            Question::Leader(_) => false,
+        let is_dropped = self.round.as_ref().is_some_and(|round| match round.kind {
+            RoundKind::Quorum(ticket) => tickets.contains(&ticket),
+            RoundKind::Leader(_) => false,
         });
         if is_dropped {
-            self.give_up_round();
+            self.abandon_round();
         }
     }
 
-    fn take_round(&mut self, question: Question) -> Option<Round> {
-        self.round.take_if(|round| round.question == question)
+    fn take_round(&mut self, kind: RoundKind) -> Option<Round> {
+        self.round.take_if(|round| round.kind == kind)
     }
 
     /// The keepalives that wait at any stage.
@@ -154,9 +154,9 @@ impl Reads {
     pub(super) fn take_for_leader(&mut self) -> Vec<WaitingRead> {
         probe!(
             "read_round_dropped",
-            self.round.as_ref().is_some_and(|round| matches!(round.question, Question::Quorum(_)))
+            self.round.as_ref().is_some_and(|round| matches!(round.kind, RoundKind::Quorum(_)))
         );
-        self.give_up_round();
+        self.abandon_round();
         let mut all = std::mem::take(&mut self.waiting);
         for (_, reads) in &mut self.confirmed {
             all.extend(reads.extract_if(.., |read| is_for_leader(read)));
@@ -191,7 +191,7 @@ fn is_for_leader(read: &WaitingRead) -> bool {
 
 impl Engine {
     /// Begins a round for the waiting reads, unless one is in progress.
-    pub(super) fn ask_for_read_index(&mut self) {
+    pub(super) fn request_read_index(&mut self) {
         if self.next_read_retry_at().is_some_and(|at| self.now >= at) {
             probe!("read_index_retried");
             match self.raft.leader().zip(self.reads.round.as_mut()) {
@@ -199,27 +199,27 @@ impl Engine {
                     round.since = self.now;
                     self.send_read_index(leader);
                 }
-                None => self.reads.give_up_round(),
+                None => self.reads.abandon_round(),
             }
         }
         if self.reads.round.is_some() || self.reads.waiting.is_empty() {
             return;
         }
-        let question = if self.raft.is_leader() {
+        let kind = if self.raft.is_leader() {
             let Some(ticket) = self.raft.read_index() else {
                 probe!("read_before_first_commit");
                 return;
             };
-            Question::Quorum(ticket)
+            RoundKind::Quorum(ticket)
         } else if let Some(leader) = self.raft.leader() {
-            Question::Leader(self.send_read_index(leader))
+            RoundKind::Leader(self.send_read_index(leader))
         } else {
             return;
         };
         let reads = std::mem::take(&mut self.reads.waiting);
         probe!("reads_shared_a_round", reads.len() >= 5);
         let (since, applied) = (self.now, self.state.applied().0);
-        self.reads.round = Some(Round { question, since, applied, reads });
+        self.reads.round = Some(Round { kind, since, applied, reads });
     }
 
     /// Returns the attempt's number.
@@ -241,22 +241,22 @@ impl Engine {
         if index.is_none() && self.raft.is_leader() {
             self.reads.push(WaitingRead::Member { from, attempt });
         } else {
-            self.answer_read_index(from, attempt, index);
+            self.send_read_index_reply(from, attempt, index);
         }
     }
 
     /// When to retry the read index request to the leader.
     pub(super) fn next_read_retry_at(&self) -> Option<Time> {
         let round = self.reads.round.as_ref()?;
-        match round.question {
-            Question::Leader(_) => Some(round.since.plus_ms(self.config.election_timeout_ms / 2)),
-            Question::Quorum(_) => None,
+        match round.kind {
+            RoundKind::Leader(_) => Some(round.since.plus_ms(self.config.election_timeout_ms / 2)),
+            RoundKind::Quorum(_) => None,
         }
     }
 
     /// Handles a quorum's confirmation that this member was the leader when the round began.
     pub(super) fn on_read_confirmed(&mut self, ticket: ReadTicket, index: u64) {
-        if let Some(Round { applied, reads, .. }) = self.reads.take_round(Question::Quorum(ticket)) {
+        if let Some(Round { applied, reads, .. }) = self.reads.take_round(RoundKind::Quorum(ticket)) {
             // I12: entries that were applied when the round began are committed, so the confirmed index
             // covers them.
             assert!(index >= applied, "a read at {index} confirmed, asked with {applied} applied");
@@ -277,7 +277,7 @@ impl Engine {
         }
         let last = self.reads.last_attempt;
         let round = self.reads.round.take_if(
-            |round| matches!(round.question, Question::Leader(first) if (first..=last).contains(&attempt)),
+            |round| matches!(round.kind, RoundKind::Leader(first) if (first..=last).contains(&attempt)),
         );
         probe!("late_read_index_response_ignored", round.is_none());
         if let Some(round) = round {
@@ -298,7 +298,7 @@ impl Engine {
             reads.into_iter().partition(|read| matches!(read, WaitingRead::Member { .. }));
         for read in for_members {
             if let WaitingRead::Member { from, attempt } = read {
-                self.answer_read_index(from, attempt, Some(index));
+                self.send_read_index_reply(from, attempt, Some(index));
             }
         }
         if !own.is_empty() {
@@ -307,7 +307,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn answer_read_index(&mut self, to: MemberId, attempt: u64, index: Option<u64>) {
+    pub(super) fn send_read_index_reply(&mut self, to: MemberId, attempt: u64, index: Option<u64>) {
         self.send(to, PeerBody::ReadIndexReply { attempt, index });
     }
 
@@ -367,25 +367,25 @@ impl Engine {
                 }
             }
             WaitingRead::Leases(id) => {
-                self.answer_reader(id, |engine, caller| {
+                self.reply_to_reader(id, |engine, caller| {
                     engine.state.authorize_lease_list(caller).map(|()| engine.lease_list())
                 });
             }
             WaitingRead::Members(id) => {
-                self.answer_reader(id, |engine, caller| queries::member_list(&engine.state, caller));
+                self.reply_to_reader(id, |engine, caller| queries::member_list(&engine.state, caller));
             }
             WaitingRead::Alarms(id, kind) => {
-                self.answer_reader(id, |engine, caller| engine.alarm_list(caller, kind));
+                self.reply_to_reader(id, |engine, caller| engine.alarm_list(caller, kind));
             }
             WaitingRead::Downgrade(id, to) => {
-                self.answer_reader(id, |engine, caller| {
+                self.reply_to_reader(id, |engine, caller| {
                     queries::validate_downgrade(&engine.state, caller, to)
                 });
             }
             WaitingRead::Auth(id, read) => {
-                self.answer_reader(id, |engine, caller| queries::read_auth(&engine.state, caller, &read));
+                self.reply_to_reader(id, |engine, caller| queries::read_auth(&engine.state, caller, &read));
             }
-            WaitingRead::Lease(asker, caller, request) => self.answer_about_lease(asker, &caller, request),
+            WaitingRead::Lease(asker, caller, request) => self.serve_lease_request(asker, &caller, request),
             WaitingRead::Member { .. } => {
                 unreachable!("another member's question is answered when it is confirmed")
             }
@@ -393,7 +393,7 @@ impl Engine {
     }
 
     /// Replies to a pending read with the result of `answer` for its caller.
-    fn answer_reader(
+    fn reply_to_reader(
         &mut self,
         id: RequestId,
         answer: impl FnOnce(&Engine, &Caller) -> Result<Response, RequestError>,
@@ -414,30 +414,30 @@ mod tests {
     }
 
     /// Two reads in the current round, and one that arrived later.
-    fn asked(question: Question) -> Reads {
+    fn asked(kind: RoundKind) -> Reads {
         let mut reads = Reads::new(1);
         let (since, applied) = (Time::ZERO, 1);
         let other = WaitingRead::Member { from: MemberId(2), attempt: 7 };
-        reads.round = Some(Round { question, since, applied, reads: vec![query(1), other] });
+        reads.round = Some(Round { kind, since, applied, reads: vec![query(1), other] });
         reads.push(query(2));
         reads
     }
 
     #[test]
     fn leader_change_requeues_follower_round() {
-        let mut reads = asked(Question::Leader(5));
+        let mut reads = asked(RoundKind::Leader(5));
         reads.leader_changed();
         assert!(reads.round.is_none());
         assert_eq!(reads.waiting.len(), 3);
         // The leader's own round with a quorum remains valid.
-        let mut reads = asked(Question::Quorum(ReadTicket(5)));
+        let mut reads = asked(RoundKind::Quorum(ReadTicket(5)));
         reads.leader_changed();
         assert!(reads.round.is_some());
     }
 
     #[test]
     fn round_dropped_by_raft_is_requeued() {
-        let mut reads = asked(Question::Quorum(ReadTicket(5)));
+        let mut reads = asked(RoundKind::Quorum(ReadTicket(5)));
         reads.dropped(&[ReadTicket(4)]);
         assert!(reads.round.is_some());
         reads.dropped(&[ReadTicket(4), ReadTicket(5)]);
@@ -447,7 +447,7 @@ mod tests {
 
     #[test]
     fn take_for_leader_removes_only_leader_requests() {
-        let mut reads = asked(Question::Quorum(ReadTicket(5)));
+        let mut reads = asked(RoundKind::Quorum(ReadTicket(5)));
         let confirmed = vec![query(3), WaitingRead::Member { from: MemberId(3), attempt: 8 }];
         reads.confirmed.push_back((9, confirmed));
         let for_leader = reads.take_for_leader();

@@ -44,7 +44,7 @@ impl Engine {
                 self.push_reply(id, members);
             }
             Request::Auth(request) if auth::is_served_locally(&request) => {
-                let answer = queries::answer_auth(&self.state, &caller, &request);
+                let answer = queries::serve_auth(&self.state, &caller, &request);
                 self.push_reply(id, answer);
             }
             request => match self.admit_waiting() {
@@ -71,7 +71,7 @@ impl Engine {
                 }
             }
             Request::LeaseGrant(grant) => {
-                let command = self.decided_grant(grant);
+                let command = self.resolve_grant(grant);
                 self.propose_request(id, caller, command);
             }
             Request::LeaseRevoke(lease) => self.propose_request(id, caller, Command::LeaseRevoke(lease)),
@@ -112,8 +112,8 @@ impl Engine {
     }
 
     /// Registers a pending request with the request timeout.
-    pub(super) fn wait_for(&mut self, id: RequestId, what: WaitsFor) {
-        self.pending.add(id, self.now, self.now.plus_ms(self.config.request_timeout_ms), what);
+    pub(super) fn wait_for(&mut self, id: RequestId, waits_for: WaitsFor) {
+        self.pending.add(id, self.now, self.now.plus_ms(self.config.request_timeout_ms), waits_for);
     }
 
     /// Authorizes and serves a serializable read from the local state.

@@ -122,7 +122,7 @@ impl StateReplay {
             .map_err(|cause| StateReplayError::Entry { index: entry.index, cause })?;
         self.checkpoints.applied(entry.data.len());
         self.checkpoints.applied_commands(commands);
-        self.checkpoints.version_is(self.state.cluster_version());
+        self.checkpoints.set_version(self.state.cluster_version());
         probe!("streamed_replay_applied_entry");
         probe!("streamed_replay_swept_compaction", self.state.mvcc.is_sweeping());
         // Otherwise the state would hold every version that the log contains, compacted or not.

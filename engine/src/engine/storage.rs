@@ -24,7 +24,7 @@ impl Engine {
             }
             StorageEvent::LogRead(read) => self.raft.provide_log(self.now, read),
             StorageEvent::Flushed(update) => {
-                assert!(self.checkpoints.is_being_written(), "buffers were flushed outside a checkpoint");
+                assert!(self.checkpoints.is_in_progress(), "buffers were flushed outside a checkpoint");
                 self.update_files(update);
             }
             StorageEvent::Rewritten(update) => {
@@ -103,6 +103,6 @@ impl Engine {
         let buffered_bytes = self.state.values().buffered_bytes();
         let lacks_memory = || buffered_bytes > self.limits.unflushed_bytes_max(used_index_bytes(&self.state));
         buffered_bytes > 2 * BUFFERS_MAX * self.limits.buffer_bytes
-            && (self.checkpoints.is_being_written() || self.checkpoints.has_failed() && lacks_memory())
+            && (self.checkpoints.is_in_progress() || self.checkpoints.has_failed() && lacks_memory())
     }
 }

@@ -10,7 +10,7 @@ use crate::request::RequestError;
 use crate::time::Time;
 
 /// The longest sleep of an idle member. Periodic work that has no deadline of its own runs this often.
-const RESTING_MS: u64 = 1000;
+const IDLE_SLEEP_MS_MAX: u64 = 1000;
 
 impl Engine {
     pub(super) fn run_timers(&mut self) {
@@ -29,19 +29,19 @@ impl Engine {
             probe!("client_timed_out_after_leader_loss", error == RequestError::TimeoutLeaderFailed);
             self.proposals.cancel(late.command());
             self.counters.proposals_failed += u64::from(late.command().is_some());
-            self.counters.reads_failed += u64::from(matches!(late.what, WaitsFor::Read(_)));
+            self.counters.reads_failed += u64::from(matches!(late.waits_for, WaitsFor::Read(_)));
             self.push_reply(late.id, Err(error));
         }
         self.run_standby_timers();
         self.run_lease_timers();
-        self.repeat_forwards();
+        self.retry_forwards();
         self.publish_attributes();
         self.enforce_quota();
         self.disarm_own_alarms();
         self.relieve_pressure();
         self.lower_version();
         self.continue_replacements();
-        self.ask_whether_removed();
+        self.probe_for_removal();
         self.verify(Integrity::tick);
         if self.integrity.is_quiet(self.now, &self.config) && self.state.applied().0 == self.raft.committed()
         {
@@ -93,8 +93,8 @@ impl Engine {
 
     /// The earliest deadline.
     pub(super) fn next_timer(&mut self) -> Time {
-        let tick = if self.is_at_rest() {
-            self.now.plus_ms(RESTING_MS)
+        let tick = if self.is_quiescent() {
+            self.now.plus_ms(IDLE_SLEEP_MS_MAX)
         } else if self.cluster.is_measuring_links(self.now) {
             self.raft.next_tick_at()
         } else {
@@ -105,7 +105,7 @@ impl Engine {
             self.backlog.next_at(),
             self.pending.next_at(),
             self.watches.next_at(),
-            self.do_lease_timers_run().then(|| self.deadlines.next_at()).flatten(),
+            self.are_lease_timers_active().then(|| self.deadlines.next_at()).flatten(),
             self.auto_compaction.next_at(),
             self.next_read_retry_at(),
             self.leadership.transfer_until,
@@ -115,7 +115,7 @@ impl Engine {
 
     /// Whether this is a cluster's only member, with no write in progress. Its ticks would then send nothing
     /// and detect nothing.
-    fn is_at_rest(&self) -> bool {
+    fn is_quiescent(&self) -> bool {
         self.state.members().len() == 1
             && self.leadership.committed_in_term
             && self.raft.is_leader()
@@ -128,7 +128,7 @@ impl Engine {
     fn timeout_error(&self, late: &PendingRequest) -> RequestError {
         let looked_back = Time::from_ms(late.since.as_ms().saturating_sub(self.config.election_timeout_ms));
         let is_after_loss = self.leadership.was_lost_since(looked_back);
-        match late.what {
+        match late.waits_for {
             WaitsFor::Command { .. } if is_after_loss => RequestError::TimeoutLeaderFailed,
             WaitsFor::Command { .. } if self.raft.leader().is_none() => RequestError::TimeoutConnectionLost,
             WaitsFor::Lease { .. } if self.raft.leader().is_none() => RequestError::NoLeader,
@@ -138,7 +138,7 @@ impl Engine {
             | WaitsFor::Lease { .. }
             | WaitsFor::Memory
             | WaitsFor::Compaction
-            | WaitsFor::Others => RequestError::Timeout,
+            | WaitsFor::RemovalAck => RequestError::Timeout,
         }
     }
 

@@ -70,7 +70,7 @@ impl Engine {
         self.roster.index = meta.index;
         if self.state.adopt_roster(roster) {
             probe!("witness_adopted_roster");
-            self.checkpoints.version_is(self.state.cluster_version());
+            self.checkpoints.set_version(self.state.cluster_version());
             self.checkpoints.wanted(1);
             self.publish_members();
         }

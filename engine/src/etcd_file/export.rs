@@ -16,9 +16,9 @@ use prost::Message;
 use std::vec::IntoIter;
 
 /// The keys or changes examined per step, which takes less than a millisecond.
-const LOOKS_AT_ONCE: usize = 1024;
+const KEYS_PER_STEP: usize = 1024;
 /// A step ends once this much output is buffered.
-const WAITING_BYTES: usize = 64 * 1024;
+const STEP_OUTPUT_BYTES: usize = 64 * 1024;
 /// The number of leases written per step.
 fn leases_per_step() -> usize {
     tunable!(BackupStepLeases, 1024)
@@ -98,7 +98,7 @@ impl Export {
             if let Some(Counted { pages, .. }) = self.counted {
                 return Some(pages * PAGE_BYTES as u64);
             }
-            if let Some(root) = self.pass.go_on(&self.state) {
+            if let Some(root) = self.pass.step(&self.state) {
                 self.counted = Some(Counted { root, pages: self.pass.pages.count() });
                 self.damage = self.pass.recount.as_ref().and_then(|recount| self.state.damage(recount));
                 self.pass = Pass::new(&self.state, Pages::written(), None);
@@ -127,7 +127,7 @@ impl Export {
             piece = meta_pages(counted.root, counted.pages);
         }
         while !self.is_done && piece.len() < bytes && !self.pass.needs_value() {
-            if let Some(root) = self.pass.go_on(&self.state) {
+            if let Some(root) = self.pass.step(&self.state) {
                 self.is_done = true;
                 let written = Counted { root, pages: self.pass.pages.count() };
                 assert_eq!(written, counted, "what was counted of a view is what is written of it");
@@ -154,13 +154,13 @@ impl Pass {
 
     /// Writes a batch of entries, or moves to the next bucket. Returns the root page once all buckets are
     /// written.
-    fn go_on(&mut self, state: &StateView) -> Option<u64> {
+    fn step(&mut self, state: &StateView) -> Option<u64> {
         let Some((name, content)) = BUCKETS.get(self.bucket) else {
             return Some(write_root(&mut self.pages, &self.roots));
         };
         let is_filled = match content {
-            Content::Versions => self.some_versions(),
-            Content::Leases => self.some_leases(state),
+            Content::Versions => self.write_version_batch(),
+            Content::Leases => self.write_lease_batch(state),
             Content::Small(small) => {
                 for (key, value) in small_buckets::entries(*small, state) {
                     self.tree.put(&mut self.pages, &key, value.len(), |out| out.extend_from_slice(&value));
@@ -182,16 +182,16 @@ impl Pass {
     }
 
     /// Writes a batch of versions. Returns true once all are written.
-    fn some_versions(&mut self) -> bool {
+    fn write_version_batch(&mut self) -> bool {
         let mut key = Vec::new();
         // A version may be as large as the largest request, so buffer as few as possible.
-        while self.pages.waiting_bytes() < WAITING_BYTES && !self.needs_value() {
+        while self.pages.waiting_bytes() < STEP_OUTPUT_BYTES && !self.needs_value() {
             let Some(record) = self.found.next() else {
                 if self.records.is_done() {
                     return true;
                 }
                 self.found =
-                    self.records.next_records(tunable!(BackupStepVersions, LOOKS_AT_ONCE)).into_iter();
+                    self.records.next_records(tunable!(BackupStepVersions, KEYS_PER_STEP)).into_iter();
                 return false;
             };
             self.recount.iter_mut().for_each(|recount| recount.add(&record));
@@ -204,7 +204,7 @@ impl Pass {
     }
 
     /// Writes a batch of leases. Returns true once all are written.
-    fn some_leases(&mut self, state: &StateView) -> bool {
+    fn write_lease_batch(&mut self, state: &StateView) -> bool {
         let mut written = 0;
         for lease in leases_from(state, self.last_lease).take(leases_per_step()) {
             let value = lease_value(lease);

@@ -266,7 +266,7 @@ impl Contents {
     /// The contents are inconsistent: no sequence of requests could have produced them.
     pub fn into_state(self, cluster: &InitialCluster) -> Result<State, String> {
         let Contents { versions, mut leases, alarms, users, revision, compacted, pager, .. } = self;
-        let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
+        let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::Skipped)?;
         if let Some(FilePager { pager, .. }) = pager {
             *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
         }

@@ -1,7 +1,7 @@
 //! Tests of exporting states to etcd's file format and importing them.
 
 use super::*;
-use crate::auth::{Auth, KeptRole, KeptUser};
+use crate::auth::{Auth, StoredRole, StoredUser};
 use crate::bbolt::{ReadError, Reader};
 use crate::ids::{LeaseId, MemberId};
 use crate::key_range::KeyRange;
@@ -27,8 +27,8 @@ fn auth() -> Auth {
         permission(Access::Write, "b", "\0"),
         permission(Access::ReadWrite, "\0", "z"),
     ];
-    let role = |name: &str, permissions| KeptRole { name: name.to_owned(), permissions };
-    let user = |name: &str, password: Option<&'static str>, roles: &[&str]| KeptUser {
+    let role = |name: &str, permissions| StoredRole { name: name.to_owned(), permissions };
+    let user = |name: &str, password: Option<&'static str>, roles: &[&str]| StoredUser {
         name: name.to_owned(),
         password: password.map(Secret::new),
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
@@ -110,10 +110,10 @@ fn exported_state_restores_into_new_cluster() {
     assert_eq!(versions(&restored.mvcc), versions(&state.mvcc));
     assert_eq!(restored.mvcc.hash(), state.mvcc.hash());
     assert_eq!(restored.alarms, state.alarms);
-    let shown = |auth: &Auth| -> (Vec<KeptRole>, Vec<KeptUser>) {
-        (auth.kept_roles().collect(), auth.kept_users().collect())
+    let shown = |auth: &Auth| -> (Vec<StoredRole>, Vec<StoredUser>) {
+        (auth.stored_roles().collect(), auth.stored_users().collect())
     };
-    let by_key = |mut auth: (Vec<KeptRole>, Vec<KeptUser>)| {
+    let by_key = |mut auth: (Vec<StoredRole>, Vec<StoredUser>)| {
         auth.0.iter_mut().for_each(|role| role.permissions.sort_by(|one, next| one.key.cmp(&next.key)));
         auth
     };
@@ -214,21 +214,21 @@ fn invalid_permissions_are_dropped_and_an_empty_password_stays_changeable() {
         range_end: range_end.into(),
     };
     let permissions = [("", "\0"), ("", "z"), ("a", ""), ("c", "b")].map(permission).to_vec();
-    let users = [("empty", Some(Secret::new(""))), ("none", None)].map(|(name, password)| KeptUser {
+    let users = [("empty", Some(Secret::new(""))), ("none", None)].map(|(name, password)| StoredUser {
         name: name.to_owned(),
         password,
         roles: ["r".to_owned()].into(),
     });
-    let auth = Auth::kept(true, 9, vec![KeptRole { name: "r".to_owned(), permissions }], users.to_vec());
+    let auth = Auth::kept(true, 9, vec![StoredRole { name: "r".to_owned(), permissions }], users.to_vec());
     let contents = read(&file(&State { auth, ..state() }, 4096)).expect("a good file");
     assert_eq!(contents.dropped().len(), 3);
     assert_eq!(contents.dropped()[0], r#"role "r", type 2, key "", range end "\x00""#);
     let restored = contents.into_state(&cluster("two")).expect("the contents are a valid state").auth;
     assert_eq!(
-        restored.kept_roles().flat_map(|role| role.permissions).collect::<Vec<_>>(),
+        restored.stored_roles().flat_map(|role| role.permissions).collect::<Vec<_>>(),
         [permission(("a", ""))]
     );
-    assert_eq!(restored.kept_users().collect::<Vec<_>>(), users);
+    assert_eq!(restored.stored_users().collect::<Vec<_>>(), users);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::Entry;
 use super::protobuf::{self, Role, User, UserAddOptions};
-use crate::auth::{Auth, KeptRole, KeptUser};
+use crate::auth::{Auth, StoredRole, StoredUser};
 use crate::request::{Access, Permission, Secret};
 use bytes::Bytes;
 use prost::Message;
@@ -17,7 +17,7 @@ pub(super) fn flags(auth: &Auth) -> Vec<Entry> {
 
 /// The `authRoles` bucket: `authpb.Role` by name.
 pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
-    let roles = auth.kept_roles().map(|KeptRole { name, permissions }| {
+    let roles = auth.stored_roles().map(|StoredRole { name, permissions }| {
         let encode = |Permission { access, key, range_end }| protobuf::Permission {
             access: access.number().into(),
             key,
@@ -32,7 +32,7 @@ pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
 
 /// The `authUsers` bucket: `authpb.User` by name.
 pub(super) fn users(auth: &Auth) -> Vec<Entry> {
-    let users = auth.kept_users().map(|KeptUser { name, password, roles }| {
+    let users = auth.stored_users().map(|StoredUser { name, password, roles }| {
         let user = User {
             name: name.into_bytes(),
             password_hash: password.as_ref().map_or(Vec::new(), |hash| hash.expose().to_vec()),
@@ -49,8 +49,8 @@ pub(super) fn users(auth: &Auth) -> Vec<Entry> {
 pub(super) struct ReadUsers {
     enabled: bool,
     revision: Option<u64>,
-    roles: Vec<KeptRole>,
-    users: Vec<KeptUser>,
+    roles: Vec<StoredRole>,
+    users: Vec<StoredUser>,
     pub(super) dropped: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ impl ReadUsers {
             }
         }
         permissions.sort_by(|one, next| one.key.cmp(&next.key));
-        self.roles.push(KeptRole { name, permissions });
+        self.roles.push(StoredRole { name, permissions });
         Ok(())
     }
 
@@ -89,7 +89,7 @@ impl ReadUsers {
         // The hash is also empty after a change to the empty password, but such a user can get a new one.
         let has_password = options.is_none_or(|options| !options.no_password);
         let password = has_password.then(|| Secret::new(Bytes::from(password_hash)));
-        self.users.push(KeptUser { name: text("user", key)?, password, roles });
+        self.users.push(StoredUser { name: text("user", key)?, password, roles });
         Ok(())
     }
 

@@ -95,7 +95,7 @@ fn recovery_supersedes_only_earlier_histories() {
     recovered.push(4, None);
     later.push(5, EpochId::from_number(8));
     assert_eq!([&ahead, &later].map(|other| recovered.compare(other)), [3, 1002].map(Relation::Fork));
-    assert_eq!([&ahead, &later].map(|other| recovered.has_left_behind(other)), [true, false]);
+    assert_eq!([&ahead, &later].map(|other| recovered.supersedes(other)), [true, false]);
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl Deadlines {
         deadline.checkpoint_at = now.plus_ms(ttl_ms.saturating_sub(deadline.late_ms));
         deadline.is_recorded = false;
         deadline.is_clearing = false;
-        self.file_checkpoint(id);
+        self.queue_checkpoint(id);
         true
     }
 
@@ -212,7 +212,7 @@ impl Deadlines {
         let Some(deadline) = self.leases.get_mut(&id).filter(|deadline| deadline.is_held) else { return };
         (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), false);
         deadline.checkpoint_at = now.plus_ms(deadline.ttl_ms.saturating_sub(deadline.late_ms));
-        self.file_checkpoint(id);
+        self.queue_checkpoint(id);
     }
 
     /// Schedules a retry for a lease whose expiry was rejected at apply.
@@ -221,9 +221,9 @@ impl Deadlines {
             && deadline.grant == grant
             && deadline.end_queued_at.is_none()
         {
-            let again_at = now.plus_ms(RETRY_AFTER_MS);
-            deadline.end_queued_at = Some(again_at);
-            self.ends.insert((again_at, grant.lease));
+            let retry_at = now.plus_ms(RETRY_AFTER_MS);
+            deadline.end_queued_at = Some(retry_at);
+            self.ends.insert((retry_at, grant.lease));
         }
     }
 
@@ -251,7 +251,7 @@ impl Deadlines {
                 }
                 deadline.checkpoint_at = now.plus_ms((deadline.ttl_ms / 8).max(1_000));
             }
-            self.file_checkpoint(id);
+            self.queue_checkpoint(id);
         }
         taken
     }
@@ -299,7 +299,7 @@ impl Deadlines {
 
     /// Queues a lease for its next checkpoint, unless it is already queued for an earlier time or expires
     /// first.
-    fn file_checkpoint(&mut self, id: LeaseId) {
+    fn queue_checkpoint(&mut self, id: LeaseId) {
         let deadline = self.leases.get_mut(&id).expect("the caller has it");
         let is_queued = deadline.checkpoint_queued_at.is_some_and(|at| at <= deadline.checkpoint_at);
         if is_queued || deadline.checkpoint_at >= deadline.end_at {

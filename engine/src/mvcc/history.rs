@@ -64,7 +64,7 @@ impl Summary for Total {
 
 /// The summary of a range of the history.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Stretch {
+pub(crate) struct RangeSummary {
     /// The number of changes.
     changes: u64,
     /// Versions discarded once a compaction reaches these changes.
@@ -73,13 +73,13 @@ pub(crate) struct Stretch {
     past: Total,
 }
 
-impl Summary for Stretch {
-    fn add(&mut self, other: Stretch) {
+impl Summary for RangeSummary {
+    fn add(&mut self, other: RangeSummary) {
         self.changes += other.changes;
         self.at.add(other.at);
         self.past.add(other.past);
     }
-    fn subtract(&mut self, other: Stretch) {
+    fn subtract(&mut self, other: RangeSummary) {
         self.changes -= other.changes;
         self.at.subtract(other.at);
         self.past.subtract(other.past);
@@ -116,7 +116,7 @@ impl Change {
 impl Item for Change {
     type Key<'a> = (i64, u32);
     type Separator = (i64, u32);
-    type Summary = Stretch;
+    type Summary = RangeSummary;
 
     fn key(&self) -> (i64, u32) {
         self.record.position()
@@ -130,8 +130,8 @@ impl Item for Change {
     fn compare_separator(separator: &(i64, u32), key: (i64, u32)) -> Ordering {
         separator.cmp(&key)
     }
-    fn summary(&self) -> Stretch {
-        let mut stretch = Stretch { changes: 1, ..Stretch::default() };
+    fn summary(&self) -> RangeSummary {
+        let mut stretch = RangeSummary { changes: 1, ..RangeSummary::default() };
         if let Some(superseded) = self.superseded() {
             // All changes of the compacted revision are retained, even two changes of one key.
             let same_revision = superseded.mod_revision() == self.main();

@@ -1,19 +1,19 @@
 //! Decides whether a large range can be streamed or must be materialized, and estimates the memory of the
 //! latter.
 
-use super::range::{held_max, wanted};
+use super::range::{held_records_max, wanted};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError, SortTarget};
 use super::scan::Scan;
 use super::view::{End, LaterRange, View, end_of};
 use crate::key_range::KeyRange;
 
 /// The memory per record in a vector that grows by doubling and in the sort buffer.
-const PLACE_BYTES: u64 = 24;
+const SLOT_BYTES: u64 = 24;
 /// The memory of an unpacked record, excluding its key and body.
 const RECORD_BYTES: u64 = 48;
-/// Like `PLACE_BYTES` for a sort by value, which also tracks each record in its missing, provided and sorted
+/// Like `SLOT_BYTES` for a sort by value, which also tracks each record in its missing, provided and sorted
 /// lists.
-const VALUE_PLACE_BYTES: u64 = 192;
+const VALUE_SLOT_BYTES: u64 = 192;
 
 /// The result of a range.
 #[derive(Debug)]
@@ -81,10 +81,10 @@ impl View {
             let records = keys.min(records_max as u64);
             records * place_bytes + records.min(packed.keys) * unpacked_bytes
         };
-        let place_bytes = if request.target == SortTarget::Value { VALUE_PLACE_BYTES } else { PLACE_BYTES };
+        let place_bytes = if request.target == SortTarget::Value { VALUE_SLOT_BYTES } else { SLOT_BYTES };
         ListingBytes {
-            peak_bytes: of(held_max(request), place_bytes),
-            kept_bytes: of(wanted(request), PLACE_BYTES),
+            peak_bytes: of(held_records_max(request), place_bytes),
+            kept_bytes: of(wanted(request), SLOT_BYTES),
         }
     }
 }

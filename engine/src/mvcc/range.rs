@@ -15,11 +15,11 @@ use std::cmp::Ordering;
 
 /// A sort compares each value with about a dozen others, so this many bytes of a value cost as much as one
 /// key visit.
-const SORTED_BYTES_PER_LOOK: usize = 64;
+const SORTED_BYTES_PER_VISIT: usize = 64;
 /// The cost of a reverse step, which searches from the root, in forward steps.
-const LOOKS_BACKWARDS: u64 = 8;
+const REVERSE_STEP_COST: u64 = 8;
 /// Keeps a small limit from causing a sort for every few keys.
-const SORTED_AT_ONCE: usize = 16;
+const SORT_BATCH_MIN: usize = 16;
 
 impl View {
     /// Evaluates `request` as of `end`, which the caller has checked to be readable. Inside a transaction,
@@ -66,7 +66,7 @@ impl View {
     fn sorted_by_value(&self, kvs: &[RecordRef], order: SortOrder) -> Option<Vec<RecordRef>> {
         let pairs = kvs.iter().map(|record| Some((self.values.prefix(record, usize::MAX)?, record)));
         let mut pairs: Vec<(&[u8], &RecordRef)> = pairs.collect::<Option<_>>()?;
-        pairs.sort_by(|left, right| directed(order, left.0.cmp(right.0)));
+        pairs.sort_by(|left, right| apply_direction(order, left.0.cmp(right.0)));
         Some(pairs.into_iter().map(|(_, record)| record.clone()).collect())
     }
 
@@ -83,18 +83,18 @@ impl View {
     /// at most `limit + 1` if the rest cannot affect the result, and `None` if `keys_left` runs out.
     fn fetch(&self, request: &RangeRequest, end: End, keys_left: &mut u64) -> Option<Vec<RecordRef>> {
         let wanted = wanted(request);
-        let most = if do_first_keys_suffice(request) { wanted } else { usize::MAX };
-        let held_max = held_max(request);
+        let most = if can_stop_at_limit(request) { wanted } else { usize::MAX };
+        let held_records_max = held_records_max(request);
         let is_backwards = request.target == SortTarget::Key && request.order == SortOrder::Descend;
-        let step = if is_backwards { LOOKS_BACKWARDS } else { 1 };
+        let step = if is_backwards { REVERSE_STEP_COST } else { 1 };
         let mut found = Vec::new();
         let mut look = |versions: &Versions| {
             let record = visible(versions, end).filter(|record| passes(request, record));
             let to_sort = record.filter(|_| request.target == SortTarget::Value);
-            let to_sort = to_sort.map_or(0, |record| record.value_bytes() / SORTED_BYTES_PER_LOOK);
+            let to_sort = to_sort.map_or(0, |record| record.value_bytes() / SORTED_BYTES_PER_VISIT);
             *keys_left = keys_left.checked_sub(step + to_sort as u64)?;
             found.extend(record.cloned());
-            if found.len() > held_max {
+            if found.len() > held_records_max {
                 found.sort_by(|left, right| order(request.order, request.target, left, right));
                 found.truncate(wanted);
             }
@@ -157,17 +157,17 @@ pub(super) fn wanted(request: &RangeRequest) -> usize {
         .map_or(usize::MAX, |limit| limit.saturating_add(1))
 }
 
-fn do_first_keys_suffice(request: &RangeRequest) -> bool {
+fn can_stop_at_limit(request: &RangeRequest) -> bool {
     request.target == SortTarget::Key || request.order == SortOrder::None && !request.has_filters()
 }
 
 /// The maximum number of records that `fetch` holds. A sort with a limit drops those that cannot be in the
 /// result.
-pub(super) fn held_max(request: &RangeRequest) -> usize {
+pub(super) fn held_records_max(request: &RangeRequest) -> usize {
     match request.target {
-        _ if do_first_keys_suffice(request) => wanted(request),
+        _ if can_stop_at_limit(request) => wanted(request),
         SortTarget::Value => usize::MAX,
-        _ => wanted(request).saturating_mul(2).saturating_add(SORTED_AT_ONCE),
+        _ => wanted(request).saturating_mul(2).saturating_add(SORT_BATCH_MIN),
     }
 }
 
@@ -205,10 +205,10 @@ fn order(order: SortOrder, target: SortTarget, left: &RecordRef, right: &RecordR
         SortTarget::Mod => left.mod_revision().cmp(&right.mod_revision()),
         SortTarget::Value => unreachable!("values are sorted by `sorted_by_value`"),
     };
-    directed(order, ascending)
+    apply_direction(order, ascending)
 }
 
-fn directed(order: SortOrder, ascending: Ordering) -> Ordering {
+fn apply_direction(order: SortOrder, ascending: Ordering) -> Ordering {
     match order {
         SortOrder::None | SortOrder::Ascend => ascending,
         SortOrder::Descend => ascending.reverse(),

@@ -21,7 +21,7 @@ pub(crate) enum Forgotten {
     /// Reject them, because the source store was swept.
     Refused,
     /// Skip them, because the source may not have removed them yet.
-    LeftOut,
+    Skipped,
 }
 
 /// A rebuilt store, with data collected while building it to avoid an equally expensive second pass.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 
 /// The batch size for the internal scan of `has_more`.
-const KEYS_AT_ONCE: usize = 1024;
+const BATCH_KEYS: usize = 1024;
 
 /// A cursor over the result of a range that is sorted by key.
 #[derive(Clone, Debug)]
@@ -22,16 +22,16 @@ pub struct Scan {
     view: View,
     request: RangeRequest,
     end: End,
-    place: Place,
+    place: ScanPosition,
     /// The number of records that the limit still allows.
     left: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum ScanPosition {
     Start,
     /// After this key, in scan order.
-    Behind(Bytes),
+    After(Bytes),
     /// The request's limit was reached at this key.
     Full(Bytes),
     End,
@@ -51,7 +51,7 @@ impl View {
             return None;
         }
         let left = if request.limit == 0 { u64::MAX } else { request.limit };
-        Some(Scan { view: self.clone(), request: request.clone(), end, place: Place::Start, left })
+        Some(Scan { view: self.clone(), request: request.clone(), end, place: ScanPosition::Start, left })
     }
 }
 
@@ -60,10 +60,10 @@ impl Scan {
     /// empty result does not mean that the scan is done.
     pub fn next_keys(&mut self, keys_max: usize) -> Vec<RecordRef> {
         let range = match (&self.place, self.request.order) {
-            (Place::End | Place::Full(_), _) => return Vec::new(),
-            (Place::Start, _) => self.request.range.clone(),
-            (Place::Behind(key), SortOrder::Descend) => before(&self.request.range, key),
-            (Place::Behind(key), SortOrder::None | SortOrder::Ascend) => after(&self.request.range, key),
+            (ScanPosition::End | ScanPosition::Full(_), _) => return Vec::new(),
+            (ScanPosition::Start, _) => self.request.range.clone(),
+            (ScanPosition::After(key), SortOrder::Descend) => before(&self.request.range, key),
+            (ScanPosition::After(key), SortOrder::None | SortOrder::Ascend) => after(&self.request.range, key),
         };
         let index = &self.view.index;
         let mut found = Vec::new();
@@ -85,25 +85,25 @@ impl Scan {
             index.iter_range(&range).all(&mut look);
         }
         self.place = match last.map(|versions| Bytes::copy_from_slice(versions.key())) {
-            Some(key) if self.left == 0 => Place::Full(key),
-            Some(key) if looked_at == keys_max => Place::Behind(key),
-            _ => Place::End,
+            Some(key) if self.left == 0 => ScanPosition::Full(key),
+            Some(key) if looked_at == keys_max => ScanPosition::After(key),
+            _ => ScanPosition::End,
         };
         found
     }
 
     /// Whether all requested records have been returned.
     pub fn is_done(&self) -> bool {
-        matches!(self.place, Place::End | Place::Full(_))
+        matches!(self.place, ScanPosition::End | ScanPosition::Full(_))
     }
 
     /// Whether the request's limit excluded any keys. Panics unless the scan is done.
     pub fn has_more(&self) -> bool {
         assert!(self.is_done(), "a scan that goes on has more, or has not: nobody knows");
-        let Place::Full(key) = &self.place else { return false };
-        let mut beyond = Scan { place: Place::Behind(key.clone()), left: 1, ..self.clone() };
+        let ScanPosition::Full(key) = &self.place else { return false };
+        let mut beyond = Scan { place: ScanPosition::After(key.clone()), left: 1, ..self.clone() };
         while !beyond.is_done() {
-            if !beyond.next_keys(KEYS_AT_ONCE).is_empty() {
+            if !beyond.next_keys(BATCH_KEYS).is_empty() {
                 return true;
             }
         }

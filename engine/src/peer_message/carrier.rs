@@ -39,9 +39,9 @@ impl From<Message> for PeerBody {
                 probe.needed_revision.unwrap_or(0).cast_unsigned(),
             ],
             Message::Report(report) => {
-                let Report { is_full, is_stalled, is_resting, has_good_links, is_damaged, .. } = report;
+                let Report { is_full, is_stalled, is_in_cooldown, has_good_links, is_damaged, .. } = report;
                 let supports_witness = report.protocol >= Protocol::WITNESS;
-                let flags = [is_full, is_stalled, is_resting, has_good_links, is_damaged, supports_witness];
+                let flags = [is_full, is_stalled, is_in_cooldown, has_good_links, is_damaged, supports_witness];
                 let mut numbers = vec![REPORT, report.probed_at.as_ms()];
                 numbers.extend(report.latency_ms);
                 numbers.extend(flags.map(u64::from));
@@ -49,7 +49,7 @@ impl From<Message> for PeerBody {
                 numbers.extend(report.unreachable.iter().map(|member| member.0));
                 if let Some(boot) = report.boot {
                     let needed_revision = report.needed_revision.unwrap_or(0).cast_unsigned();
-                    numbers.extend([boot.into(), report.has_clear_room.into(), needed_revision]);
+                    numbers.extend([boot.into(), report.has_ample_room.into(), needed_revision]);
                 }
                 numbers
             }
@@ -99,14 +99,14 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
             latency_ms: [wal, checkpoint, load, catch_up],
             is_full: flag(6),
             is_stalled: flag(7),
-            is_resting: flag(8),
+            is_in_cooldown: flag(8),
             has_good_links: flag(9),
             is_damaged: flag(10),
             priority: number(12),
             protocol: protocol(13, flag(11)),
             unreachable: list(14).map(MemberId).collect(),
             boot: numbers.get(15 + list(14).len()).and_then(|boot| u32::try_from(*boot).ok()),
-            has_clear_room: flag(16 + list(14).len()),
+            has_ample_room: flag(16 + list(14).len()),
             needed_revision: revision(17 + list(14).len()),
         }),
         [STANDBY_HOLDING, ref released @ ..] => {
@@ -205,7 +205,7 @@ mod tests {
                 &[2, 7, 3, 4, 5, 6, 1, 1, 0, 0, 1, 1, 8],
             ),
             (
-                Message::Report(Report { is_stalled: true, is_resting: true, ..report() }),
+                Message::Report(Report { is_stalled: true, is_in_cooldown: true, ..report() }),
                 &[2, 7, 3, 4, 5, 6, 0, 1, 1, 0, 0, 1, 8],
             ),
             (Message::StandbyHolding(vec![LeaseId(6), LeaseId(-1)]), &[3, 6, u64::MAX]),
@@ -234,7 +234,7 @@ mod tests {
                     protocol,
                     unreachable,
                     boot: Some(7),
-                    has_clear_room: true,
+                    has_ample_room: true,
                     needed_revision,
                     ..Report::default()
                 }),

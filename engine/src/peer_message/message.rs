@@ -69,7 +69,7 @@ pub(crate) struct Report {
     /// A disk operation is overdue.
     pub(crate) is_stalled: bool,
     /// The member recently handed over leadership.
-    pub(crate) is_resting: bool,
+    pub(crate) is_in_cooldown: bool,
     /// The member has measured good links to a quorum.
     pub(crate) has_good_links: bool,
     /// Some of the member's values cannot be read.
@@ -81,7 +81,7 @@ pub(crate) struct Report {
     /// Its boot count, from release 0.1.1 on.
     pub(crate) boot: Option<u32>,
     /// NOSPACE is raised, but the member is well below its limits. Releases before 0.1.2 never set this.
-    pub(crate) has_clear_room: bool,
+    pub(crate) has_ample_room: bool,
     /// The first revision that one of its lagging watchers needs.
     pub(crate) needed_revision: Option<i64>,
 }

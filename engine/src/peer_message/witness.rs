@@ -12,10 +12,10 @@ impl PeerMessage {
     pub fn exceeds_witness_role(&self) -> bool {
         self.from.is_witness()
             && Message::decode(self.body.clone(), self.to)
-                .is_some_and(|message| !self.suits_witness(&message))
+                .is_some_and(|message| !self.is_valid_for_witness(&message))
     }
 
-    fn suits_witness(&self, message: &Message) -> bool {
+    fn is_valid_for_witness(&self, message: &Message) -> bool {
         let is_harmless =
             |bytes: &Bytes| match command::decode(bytes.clone()).map(|proposal| proposal.command) {
                 // If a witness published client URLs, clients that sync their endpoints would send requests

@@ -56,7 +56,7 @@ use self::pinned::Pinned;
 use self::send_window::SendWindow;
 use self::witness::Witnesses;
 use super::log::LogStore;
-use super::validate::{StepRefused, check_here, check_shape, check_snapshot};
+use super::validate::{StepRefused, check_against_state, check_shape, check_snapshot};
 use super::{HardState, LogEntry, RaftMessage, RaftMessageKind, SnapshotMeta};
 use crate::ids::{MemberId, PersistId};
 use crate::random::Random;
@@ -102,7 +102,7 @@ pub struct Driver {
     send_windows: BTreeMap<MemberId, SendWindow>,
     failover: Option<Failover>,
     /// Whether this member delays its campaigns so that others campaign first.
-    is_reluctant: bool,
+    is_campaign_delayed: bool,
     is_congested: bool,
     is_suspended: bool,
     /// Whether the suspension is permanent.
@@ -150,7 +150,7 @@ pub struct Driver {
     reads: BTreeSet<ReadTicket>,
     reads_dropped: Vec<ReadTicket>,
     /// The term and role in which `reads` were requested.
-    reads_under: (u64, Role),
+    reads_term_and_role: (u64, Role),
 }
 
 impl std::fmt::Debug for Driver {
@@ -229,7 +229,7 @@ impl Driver {
         if self.is_suspended {
             return Ok(());
         }
-        check_here(&self.raw.raft, from, &mut message)?;
+        check_against_state(&self.raw.raft, from, &mut message)?;
         // A campaigning member is not receiving the leader's messages, so it still counts as missing.
         if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
             self.witnesses.heard(from);
@@ -303,7 +303,7 @@ impl Driver {
         }
         if let Some(ready) = ready {
             self.raw.on_persist_ready(ready);
-            self.tell_applied();
+            self.report_applied();
         }
     }
 
@@ -317,7 +317,7 @@ impl Driver {
             self.delivered
         );
         self.applied = index;
-        self.tell_applied();
+        self.report_applied();
     }
 
     /// Records the latest applied state as the snapshot for followers that need entries older than the log.
@@ -357,7 +357,7 @@ impl Driver {
 
     /// Makes a follower campaign immediately. Used when the leader cannot confirm that the follower has the
     /// whole log; the voters check that instead.
-    pub(crate) fn urge_campaign(&mut self, to: MemberId) {
+    pub(crate) fn force_campaign(&mut self, to: MemberId) {
         self.raw.raft.send_timeout_now(to.0);
     }
 
@@ -384,8 +384,8 @@ impl Driver {
     }
 
     /// A reluctant member waits one more election timeout before it campaigns.
-    pub(crate) fn set_reluctant(&mut self, is_reluctant: bool) {
-        self.is_reluctant = is_reluctant && !self.is_only_successor();
+    pub(crate) fn set_campaign_delayed(&mut self, is_campaign_delayed: bool) {
+        self.is_campaign_delayed = is_campaign_delayed && !self.is_only_successor();
     }
 
     /// Whether all log writes submitted so far are durable.
@@ -414,8 +414,8 @@ impl Driver {
     fn note_role(&mut self) {
         self.identify_new_epoch();
         let under = (self.term(), self.role());
-        if under != self.reads_under {
-            self.reads_under = under;
+        if under != self.reads_term_and_role {
+            self.reads_term_and_role = under;
             self.catch_up.role_changed();
             self.witnesses.role_changed();
             self.reads_dropped.extend(std::mem::take(&mut self.reads));
@@ -424,7 +424,7 @@ impl Driver {
 
     /// Reports the applied index to raft-rs, capped at its persisted index, which an installed snapshot
     /// temporarily exceeds: docs/raft-rs-hazards.md#applied-beyond-persisted.
-    fn tell_applied(&mut self) {
+    fn report_applied(&mut self) {
         let log = &self.raw.raft.raft_log;
         let index = self.applied.min(log.committed).min(log.persisted);
         if index > log.applied {

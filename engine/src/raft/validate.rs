@@ -211,7 +211,7 @@ pub fn proves_loss(heartbeat: &RaftMessage, own_term: u64, last_index: u64, term
 
 /// Checks a well-formed message against the current Raft state. May lower a heartbeat's commit index or
 /// adjust a rejection's hint.
-pub(super) fn check_here(
+pub(super) fn check_against_state(
     raft: &Raft<LogStore>,
     from: MemberId,
     message: &mut RaftMessage,

@@ -170,8 +170,8 @@ mod tests {
     fn reply_converts_to_typed_response() {
         let to_put = reply(Response::Put(None)).to::<PutRequest>();
         assert_eq!(to_put, Reply { revision: 7, term: 2, response: None });
-        let kept_alive = Response::LeaseKeepAlive { id: LeaseId(5), ttl_secs: 9 };
-        assert_eq!(reply(kept_alive).to::<LeaseKeepAlive>().response, 9);
+        let keep_alive_during = Response::LeaseKeepAlive { id: LeaseId(5), ttl_secs: 9 };
+        assert_eq!(reply(keep_alive_during).to::<LeaseKeepAlive>().response, 9);
         assert_eq!(LeaseRevoke(LeaseId(5)).into_request(), Request::LeaseRevoke(LeaseId(5)));
     }
 

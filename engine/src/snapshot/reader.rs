@@ -174,7 +174,7 @@ impl Reader {
             ));
         }
         // Index runs still hold versions that were compacted after they were written.
-        let forgotten = if is_manifest { Forgotten::LeftOut } else { Forgotten::Refused };
+        let forgotten = if is_manifest { Forgotten::Skipped } else { Forgotten::Refused };
         let header = self.header.expect("no section comes before it");
         let end = self.end.expect("it was the last section");
         let found = (self.leases.len() as u64, self.record_count);

@@ -33,7 +33,7 @@ pub(crate) struct Sections {
     /// Offset of `buffer` in the whole snapshot.
     at: u64,
     crc: u32,
-    is_over: bool,
+    is_finished: bool,
 }
 
 /// Appends a section: its kind, length and payload, and a running checksum over it and all earlier sections.
@@ -67,7 +67,7 @@ impl Default for Sections {
 impl Sections {
     /// Creates a parser for a file that begins with one of these magic numbers.
     pub(crate) fn accepting(accepted: &'static [[u8; 8]]) -> Sections {
-        Sections { accepted, magic: [0; 8], buffer: BytesMut::new(), at: 0, crc: 0, is_over: false }
+        Sections { accepted, magic: [0; 8], buffer: BytesMut::new(), at: 0, crc: 0, is_finished: false }
     }
 
     /// Processes the next bytes, and calls `take` with the kind and payload of each complete section.
@@ -80,7 +80,7 @@ impl Sections {
         if self.at == 0 && !self.take_preamble()? {
             return Ok(());
         }
-        while let Some(section_bytes) = self.whole_section()? {
+        while let Some(section_bytes) = self.complete_section_bytes()? {
             let section = self.buffer.split_to(section_bytes).freeze();
             self.check(&section)?;
             let payload = section.slice(5..section.len() - 4);
@@ -92,7 +92,7 @@ impl Sections {
 
     /// Checks that the input is complete. Returns the end offset, for errors that concern the whole snapshot.
     pub(crate) fn finish(self) -> Result<u64, SnapshotError> {
-        if !self.is_over {
+        if !self.is_finished {
             return Err(self.error("truncated before the last section".to_owned()));
         }
         if !self.buffer.is_empty() {
@@ -126,7 +126,7 @@ impl Sections {
     }
 
     /// The size of the next section, frame included, if all of it is in the buffer.
-    fn whole_section(&self) -> Result<Option<usize>, SnapshotError> {
+    fn complete_section_bytes(&self) -> Result<Option<usize>, SnapshotError> {
         let rest = &self.buffer;
         let Some(length) = rest.get(1..5) else {
             return Ok(None);
@@ -148,10 +148,10 @@ impl Sections {
                 self.error(format!("checksum mismatch: {stored:08x} stored, {:08x} computed", self.crc))
             );
         }
-        if self.is_over {
+        if self.is_finished {
             return Err(self.error("unexpected section after the last one".to_owned()));
         }
-        self.is_over = body[0] == section::END;
+        self.is_finished = body[0] == section::END;
         Ok(())
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
     /// A login succeeded.
     Authenticated(Authenticated),
     /// A member's internal command was applied. No client waits for a response.
-    OfAMember,
+    Internal,
 }
 
 /// The changes made by a command.
@@ -118,7 +118,7 @@ impl State {
             return None;
         }
         let Proposal { caller, command, .. } = proposal;
-        let rejection = self.refused_by_alarm(command).or_else(|| self.authorize(caller, command).err());
+        let rejection = self.alarm_error(command).or_else(|| self.authorize(caller, command).err());
         let rejection = rejection.or((!self.passes_gate(caller, command)).then_some(Gate::REJECTION));
         if rejection.is_none() {
             self.note_alarm_origin(caller, command);
@@ -168,7 +168,7 @@ impl State {
         };
         let mut after = self.clone();
         for (caller, command) in commands {
-            if after.refused_by_alarm(command).is_none() && after.authorize(caller, command).is_ok() {
+            if after.alarm_error(command).is_none() && after.authorize(caller, command).is_ok() {
                 // etcd has no limit on compares. Any other rejected command changes nothing there either.
                 let outcome = after.run(command, &mut Progress::default(), &mut { u64::MAX });
                 if matches!(outcome, Err(RequestError::TooManyKeysCompared)) {
@@ -181,7 +181,7 @@ impl State {
 
     /// NOSPACE rejects commands that grow the state, and CORRUPT all that touch keys or leases (etcd's capped
     /// and corrupt appliers).
-    fn refused_by_alarm(&self, command: &Command) -> Option<RequestError> {
+    fn alarm_error(&self, command: &Command) -> Option<RequestError> {
         if command.changes_data() && self.has_alarm(AlarmKind::Corrupt) {
             return Some(RequestError::Corrupt);
         }
@@ -215,7 +215,7 @@ impl State {
                 self.end_lease(*id, progress, keys_left)?.then_some(Outcome::LeaseRevoke)
             }
             Command::LeaseExpire(grants) => {
-                self.expire(grants, progress, keys_left)?.then_some(Outcome::OfAMember)
+                self.expire(grants, progress, keys_left)?.then_some(Outcome::Internal)
             }
             bounded => Some(self.run_bounded(bounded, &mut progress.effect)?),
         })
@@ -249,7 +249,7 @@ impl State {
                 for (grant, remaining_secs) in notes {
                     self.note_remaining(*grant, *remaining_secs, effect);
                 }
-                Ok(Outcome::OfAMember)
+                Ok(Outcome::Internal)
             }
             Command::AlarmActivate(alarm) => Ok(Outcome::Alarm(vec![self.activate_alarm(*alarm, effect)])),
             Command::AlarmDeactivate(alarm) => {
@@ -258,7 +258,7 @@ impl State {
             }
             Command::Attributes(attributes) => {
                 self.set_attributes(attributes);
-                Ok(Outcome::OfAMember)
+                Ok(Outcome::Internal)
             }
             Command::Membership(change, rules) => {
                 self.change_membership(change, *rules)?;
@@ -277,7 +277,7 @@ impl State {
             DowngradeStep::Enable(to) => Ok(Outcome::Downgrade(self.enable_downgrade(to)?)),
             DowngradeStep::Lower(to) => {
                 self.lower_version(to);
-                Ok(Outcome::OfAMember)
+                Ok(Outcome::Internal)
             }
             DowngradeStep::Cancel => Ok(Outcome::Downgrade(self.cancel_downgrade())),
         }
@@ -285,7 +285,7 @@ impl State {
 
     fn change_auth(&mut self, change: &AuthChange, effect: &mut Effect) -> Result<Outcome, RequestError> {
         self.auth.change(change)?;
-        effect.tokens.extend(voided(change));
+        effect.tokens.extend(invalidated_tokens(change));
         Ok(Outcome::AuthChange)
     }
 
@@ -381,7 +381,7 @@ pub(crate) fn grows(command: &Command) -> bool {
 }
 
 /// The tokens that a change invalidates.
-fn voided(change: &AuthChange) -> Option<TokenChange> {
+fn invalidated_tokens(change: &AuthChange) -> Option<TokenChange> {
     match change {
         AuthChange::Disable => Some(TokenChange::AllVoid),
         AuthChange::UserDelete(name) | AuthChange::UserChangePassword { name, .. } => {

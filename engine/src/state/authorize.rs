@@ -112,7 +112,7 @@ impl State {
 
     /// Reading the status, the members and the alarms needs only valid credentials, as in etcd. Probes and
     /// backup tools use certificates whose name matches no user.
-    pub(crate) fn authorize_somebody(&self, caller: &Caller) -> Decision {
+    pub(crate) fn authorize_any_user(&self, caller: &Caller) -> Decision {
         match caller {
             Caller::User(_) => Ok(()),
             Caller::Anonymous | Caller::Member => self.auth.decide(caller, Asked::BeSomebody),

@@ -24,7 +24,7 @@ impl State {
                 if is_known {
                     return Err(RequestError::MemberExists);
                 }
-                self.urls_are_free(id, peer_urls)?;
+                self.check_urls_unused(id, peer_urls)?;
                 let learners = self.members.values().filter(|member| member.is_learner).count();
                 if *is_learner && learners >= rules.learners_max as usize {
                     return Err(RequestError::TooManyLearners);
@@ -47,7 +47,7 @@ impl State {
                 if !is_known {
                     return Err(RequestError::MemberNotFound);
                 }
-                self.urls_are_free(id, peer_urls)?;
+                self.check_urls_unused(id, peer_urls)?;
                 if let Some(member) = self.members.get_mut(&id) {
                     member.peer_urls.clone_from(peer_urls);
                 }
@@ -88,7 +88,7 @@ impl State {
         }
     }
 
-    fn urls_are_free(&self, id: MemberId, peer_urls: &[String]) -> Result<(), RequestError> {
+    fn check_urls_unused(&self, id: MemberId, peer_urls: &[String]) -> Result<(), RequestError> {
         let others = self.members.values().filter(|member| member.id != id);
         let is_taken = others.flat_map(|member| &member.peer_urls).any(|url| peer_urls.contains(url));
         if is_taken { Err(RequestError::PeerUrlExists) } else { Ok(()) }

@@ -20,8 +20,8 @@ const SMALL_FILES_MAX: u64 = 32;
 const MOVED_VERSIONS_MAX: u64 = 2_000_000;
 /// A packed version needs a record while it is moved, which takes as much memory as this many pointers.
 const PACKED_VERSION_COST: u64 = 12;
-/// On a full disk, a file is rewritten once more than `1 / FULL_DISK_PARTS` of it is unreachable.
-const FULL_DISK_PARTS: u64 = 8;
+/// On a full disk, a file is rewritten once more than `1 / FULL_DISK_GARBAGE_DIVISOR` of it is unreachable.
+const FULL_DISK_GARBAGE_DIVISOR: u64 = 8;
 
 fn files_of(state: &StateView) -> Option<&Arc<Files>> {
     let files = state.mvcc.values.files.as_ref()?;
@@ -50,7 +50,7 @@ pub fn reclaimable_bytes(state: &StateView) -> u64 {
 /// The minimum that a cleanup frees on a full disk, however the unreachable values are spread over the files.
 pub fn sparse_bytes(state: &StateView) -> u64 {
     let data_bytes: u64 = state.mvcc.values.files().map(|(_, data_bytes)| data_bytes).sum();
-    (data_bytes - data_bytes / FULL_DISK_PARTS).saturating_sub(state.kept.external_bytes)
+    (data_bytes - data_bytes / FULL_DISK_GARBAGE_DIVISOR).saturating_sub(state.kept.external_bytes)
 }
 
 /// An upper bound of the size of all versions and flushed leases on disk, with or without the values of
@@ -232,7 +232,7 @@ impl Cleanup {
     /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much
     /// as is copied, or on a full disk a seventh.
     fn choose(&self) -> Vec<Range<usize>> {
-        let parts = if self.urgency.is_disk_full { FULL_DISK_PARTS } else { 3 };
+        let parts = if self.urgency.is_disk_full { FULL_DISK_GARBAGE_DIVISOR } else { 3 };
         let is_sparse = |file: usize| {
             parts * self.usage[file].kept_bytes < (parts - 1) * self.files.values[file].data_bytes
         };

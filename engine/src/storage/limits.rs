@@ -51,7 +51,7 @@ pub struct Parts {
 }
 
 /// The largest share of a shared pool that one consumer may use.
-fn most_of(size_bytes: u64) -> u64 {
+fn largest_share(size_bytes: u64) -> u64 {
     size_bytes / 4 * 3
 }
 
@@ -105,7 +105,7 @@ impl Limits {
 
     /// The memory that write buffers may use while a full disk prevents flushing.
     pub(crate) fn unflushed_bytes_max(&self, index_bytes: u64) -> u64 {
-        most_of(self.spare_bytes(index_bytes))
+        largest_share(self.spare_bytes(index_bytes))
     }
 
     /// The capacity of the account. Raft and the write buffers have priority, and never wait for it.
@@ -119,7 +119,7 @@ impl Limits {
     /// guaranteed part, up to 2 GiB.
     #[doc(hidden)]
     pub fn read_bytes_max(&self, account_bytes: u64) -> u64 {
-        most_of(account_bytes).max(self.guaranteed_bytes.min(2 * GIB))
+        largest_share(account_bytes).max(self.guaranteed_bytes.min(2 * GIB))
     }
 
     /// The bytes that one HTTP/2 response may queue for its socket. There can be thousands of responses.

@@ -98,7 +98,7 @@ impl Writes {
         let failure = writes_of(&nested.failure)?;
         // Only one branch runs, so a key in both counts as one put.
         let puts = union(success.puts, failure.puts);
-        if self.deletes.hit_any(&puts) {
+        if self.deletes.contains_any(&puts) {
             return Err(RequestError::DuplicateKey);
         }
         let apart = self.puts.len() + puts.len();
@@ -179,7 +179,7 @@ impl Spans {
     }
 
     /// Whether any of the keys is in any span. Iterates over the smaller of the two sets.
-    fn hit_any(&self, keys: &BTreeSet<Bytes>) -> bool {
+    fn contains_any(&self, keys: &BTreeSet<Bytes>) -> bool {
         if keys.len() < self.by_start.len() {
             return keys.iter().any(|key| self.contains(key));
         }

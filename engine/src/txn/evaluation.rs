@@ -148,7 +148,7 @@ struct Slice<'a> {
 }
 
 impl Slice<'_> {
-    fn is_used_up(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.looks_left == 0 || self.missing_bytes >= SLICE_VALUE_BYTES
     }
 
@@ -175,7 +175,7 @@ impl Slice<'_> {
 
     fn holds(&mut self, compare: &Compare, checked: &mut Checked) -> Option<bool> {
         if checked.revision < self.view.revision() {
-            if self.is_used_up() {
+            if self.is_exhausted() {
                 return None;
             }
             self.check_changes(compare, checked);
@@ -184,7 +184,7 @@ impl Slice<'_> {
             checked.stop = self.scan(compare, start.clone());
         }
         match checked.stop {
-            Stop::Unchecked(_) => (!self.is_used_up()).then_some(true),
+            Stop::Unchecked(_) => (!self.is_exhausted()).then_some(true),
             Stop::Failed(_) => Some(false),
             Stop::End => {
                 Some(self.view.live(&compare.range).next().is_some() || holds_if_absent(self.view, compare))
@@ -211,7 +211,7 @@ impl Slice<'_> {
         let (view, mut first_missing) = (self.view, None);
         for record in view.live(&rest) {
             let key = || Bytes::copy_from_slice(record.key());
-            if self.is_used_up() {
+            if self.is_exhausted() {
                 return first_missing.unwrap_or_else(|| Stop::Unchecked(key()));
             }
             match self.check(compare, &record) {

@@ -27,7 +27,7 @@ pub(crate) struct Execution {
 /// Evaluates the compares and validates the selected operations. Changes nothing.
 ///
 /// # Errors
-/// `TooManyKeysCompared`, or any error from `refusals`.
+/// `TooManyKeysCompared`, or any error from `validate_ops`.
 pub(crate) fn begin(
     write: &mut Write<'_>,
     leases: &mut Lessor,
@@ -39,8 +39,8 @@ pub(crate) fn begin(
     // Otherwise the result would depend on what this member has in memory.
     assert!(missing.is_empty(), "the values of {} compares were not provided", missing.len());
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
-    probe!("transaction_refused", refusals(write, Some(leases), txn, &path).is_err());
-    refusals(write, Some(leases), txn, &path)?;
+    probe!("transaction_refused", validate_ops(write, Some(leases), txn, &path).is_err());
+    validate_ops(write, Some(leases), txn, &path)?;
     Ok(Execution { response: empty_response(&path), path, looks_left: RANGE_LOOKS_MAX })
 }
 
@@ -75,7 +75,7 @@ fn empty_response(path: &Path) -> TxnResponse<TxnRange> {
 ///
 /// Inside a transaction only 0 means the current revision (etcd's `checkRange`). A negative revision is
 /// compared like any other, so a compacted store rejects it.
-pub(super) fn refusals(
+pub(super) fn validate_ops(
     source: &impl Source,
     leases: Option<&Lessor>,
     txn: &Txn,
@@ -100,7 +100,7 @@ fn validate_path<'t>(
                 let leases = leases.expect("a transaction that puts is never evaluated from a view");
                 check_put(source, leases, put)?;
                 // etcd detects this only after the delete has run, which crashes all its members.
-                if keeps(put) && emptied_from.is_some_and(|start| *start <= put.key) {
+                if needs_existing_key(put) && emptied_from.is_some_and(|start| *start <= put.key) {
                     return Err(RequestError::KeyNotFound);
                 }
             }
@@ -136,14 +136,14 @@ fn check_put(source: &impl Source, leases: &Lessor, put: &PutRequest) -> Result<
     {
         return Err(RequestError::LeaseNotFound);
     }
-    if keeps(put) {
+    if needs_existing_key(put) {
         source.current().get(&put.key).ok_or(RequestError::KeyNotFound)?;
     }
     Ok(())
 }
 
 /// Whether the put keeps the existing value or lease, and so requires the key to exist.
-fn keeps(put: &PutRequest) -> bool {
+fn needs_existing_key(put: &PutRequest) -> bool {
     put.value == PutValue::Keep || put.lease == PutLease::Keep
 }
 

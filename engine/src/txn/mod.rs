@@ -5,7 +5,7 @@
 //! 1. Every compare on the path, including those of nested transactions, is evaluated against the store as it
 //!    was *before* the transaction (`compare`).
 //! 2. Every operation on that path is validated against the same state: its revision, its lease, and any key
-//!    that must exist (`refusals` in `execute`).
+//!    that must exist (`validate_ops` in `execute`).
 //! 3. The operations run, each seeing the earlier writes (`execute`). This step cannot fail.
 //!
 //! A member does nothing else while it applies a transaction, so that work is bounded. The leader evaluates
@@ -103,7 +103,7 @@ pub fn evaluate_small(view: &View, txn: &Txn, keys_max: u64) -> Option<Result<Tx
     assert!(is_read_only(txn), "only read-only transactions leave the engine unapplied");
     let mut keys_left = keys_max;
     let path = compare::path(view, txn, &mut keys_left)?;
-    match execute::refusals(view, None, txn, &path) {
+    match execute::validate_ops(view, None, txn, &path) {
         Ok(()) => execute::read(view, txn, &path, &mut keys_left),
         Err(refusal) => Some(Err(refusal)),
     }
@@ -112,7 +112,7 @@ pub fn evaluate_small(view: &View, txn: &Txn, keys_max: u64) -> Option<Result<Tx
 /// Like `evaluate`, but returns scans for the ranges that are sorted by key.
 pub(crate) fn list(view: &View, txn: &Txn) -> Result<TxnResponse<Listing>, RequestError> {
     let path = compare::path(view, txn, &mut { u64::MAX }).expect("its values were provided");
-    execute::refusals(view, None, txn, &path)?;
+    execute::validate_ops(view, None, txn, &path)?;
     let responses = path.ops(txn).map(|(op, _)| match op {
         TxnOp::Range(range) => {
             Ok(TxnOpResponse::Range { revision: view.revision(), response: view.list(range)? })

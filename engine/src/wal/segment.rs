@@ -13,7 +13,7 @@ pub(super) const RECORD_HEAD_BYTES: usize = 16;
 pub(super) const BODY_BYTES_MIN: usize = 9;
 
 /// The size of the prefix that a record's checksum covers before the body.
-const PLACE_BYTES: usize = 20;
+const CHECKSUM_PREFIX_BYTES: usize = 20;
 
 /// The length of a closing record.
 pub const CLOSING_BYTES: u64 = 30;
@@ -90,7 +90,7 @@ fn record_checksum(segment: u32, offset: u64, length: u32, previous: u32, body: 
 }
 
 pub(super) fn position_checksum(segment: u32, offset: u64, length: u32, previous: u32) -> u32 {
-    let mut head = [0; PLACE_BYTES];
+    let mut head = [0; CHECKSUM_PREFIX_BYTES];
     head[..4].copy_from_slice(&segment.to_le_bytes());
     head[4..12].copy_from_slice(&offset.to_le_bytes());
     head[12..16].copy_from_slice(&length.to_le_bytes());
@@ -115,7 +115,7 @@ pub(super) fn checksum_from_closing(segment: &[u8]) -> Option<u32> {
         encode_closing(&mut chain, &mut bytes);
         (chain.checksum, bytes)
     };
-    let input_bits = 8 * (PLACE_BYTES + found.len() - RECORD_HEAD_BYTES);
+    let input_bits = 8 * (CHECKSUM_PREFIX_BYTES + found.len() - RECORD_HEAD_BYTES);
     let step_back = |crc: u32, _| if crc >> 31 == 1 { ((crc ^ POLYNOMIAL) << 1) | 1 } else { crc << 1 };
     Some((0..input_bits).fold(stored ^ encode(0).0, step_back))
         .filter(|checksum| encode(*checksum).1 == found)

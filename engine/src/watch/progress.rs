@@ -18,7 +18,7 @@ impl Hub {
     /// Handles a progress request. As in etcd, it is dropped unless all watchers are synced and past their
     /// start revision, and the client retries. It is also dropped if the stream is full, or if the client has
     /// not yet canceled a compacted watcher.
-    pub(super) fn answer_progress(&mut self, id: StreamId) {
+    pub(super) fn on_progress_request(&mut self, id: StreamId) {
         let stream = &self.streams[&id];
         let slots: Vec<Slot> = stream.watchers.values().copied().collect();
         let can_respond = stream.has_room(self.fragment_bytes) && stream.compacted.is_empty();

@@ -38,7 +38,7 @@ impl Hub {
             WatchInput::Open { .. } => {}
             WatchInput::Create(create) => self.create(now, stream, create, store),
             WatchInput::Cancel(id) => self.cancel(stream, id),
-            WatchInput::Progress => self.answer_progress(stream),
+            WatchInput::Progress => self.on_progress_request(stream),
             WatchInput::Drained { bytes } => self.drained(stream, bytes),
             WatchInput::Close => self.close(stream),
         }

@@ -34,7 +34,7 @@ impl<'a> Audited<'a> {
         {
             return None;
         }
-        Some(Audited { audit, user: name(caller).to_owned(), is_administrative: administers(request) })
+        Some(Audited { audit, user: name(caller).to_owned(), is_administrative: is_administrative_request(request) })
     }
 
     pub(crate) fn decided(&self, refusal: Option<&RequestError>) {
@@ -54,7 +54,7 @@ pub(crate) fn name(caller: &Caller) -> &str {
     }
 }
 
-fn administers(request: &Request) -> bool {
+fn is_administrative_request(request: &Request) -> bool {
     matches!(
         request,
         Request::Membership(_)
@@ -79,6 +79,6 @@ pub(crate) fn is_auth_error(refusal: &RequestError) -> bool {
 }
 
 /// Whether a watch was rejected by authentication or authorization.
-pub(crate) fn is_watch_about_rights(refusal: &WatchRefusal) -> bool {
+pub(crate) fn is_watch_auth_error(refusal: &WatchRefusal) -> bool {
     !matches!(refusal, WatchRefusal::EmptyRange | WatchRefusal::DuplicateId | WatchRefusal::Compacted)
 }

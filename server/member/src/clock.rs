@@ -107,12 +107,12 @@ pub(crate) mod tests {
 
     /// A test clock whose sleeps yield once and then advance the time to their deadline. Cheap to clone.
     #[derive(Clone, Debug, Default)]
-    pub(crate) struct Hasty {
+    pub(crate) struct FastClock {
         now_ms: Arc<AtomicU64>,
         sleeps: Arc<AtomicU64>,
     }
 
-    impl Hasty {
+    impl FastClock {
         pub(crate) fn pass(&self, ms: u64) {
             self.now_ms.fetch_add(ms, Ordering::Relaxed);
         }
@@ -123,7 +123,7 @@ pub(crate) mod tests {
         }
     }
 
-    impl Clock for Hasty {
+    impl Clock for FastClock {
         fn now(&self) -> Time {
             Time::from_ms(self.now_ms.load(Ordering::Relaxed))
         }
@@ -152,7 +152,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Runs a future that sleeps only on a `Hasty` clock. Panics if the future hangs.
+    /// Runs a future that sleeps only on a `FastClock` clock. Panics if the future hangs.
     pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
         let turns = async {
             for _ in 0..100_000 {

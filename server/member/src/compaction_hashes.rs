@@ -2,7 +2,7 @@
 //! serves `HashKV` from them until it exits, and clients request them to compare the state before and after a
 //! compaction.
 
-use crate::readers::{LOOKS_AT_ONCE, Readers, run_on};
+use crate::readers::{KEYS_PER_STEP, Readers, run_on};
 use detcd_engine::etcd_file::{Compaction, CompactionScan, KvHash};
 use detcd_engine::mvcc::View;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl CompactionHashes {
         }
         drop(by_revision);
         let readers = Arc::clone(&self.readers);
-        self.readers.run(Box::new(move || go_on(CompactionScan::begin(before, revision), readers, done)));
+        self.readers.run(Box::new(move || run_scan(CompactionScan::begin(before, revision), readers, done)));
     }
 
     /// Returns the pre-compaction hash of `revision`, if it is cached. `view` is the current store.
@@ -66,7 +66,7 @@ impl CompactionHashes {
         let begin = move || compaction.begin_hash(&view, later.iter().map(Arc::as_ref));
         let mut hash = run_on(&*self.readers, begin).await.ok()??;
         loop {
-            match run_on(&*self.readers, move || (hash.go_on(LOOKS_AT_ONCE), hash)).await.ok()? {
+            match run_on(&*self.readers, move || (hash.go_on(KEYS_PER_STEP), hash)).await.ok()? {
                 (None, rest) => hash = rest,
                 (computed, _) => return computed,
             }
@@ -79,9 +79,9 @@ impl CompactionHashes {
 }
 
 /// Runs one step per job, so that long reads can run in between.
-fn go_on(mut scan: CompactionScan, readers: Arc<dyn Readers>, done: watch::Sender<Option<Arc<Compaction>>>) {
-    if scan.step(LOOKS_AT_ONCE) {
-        Arc::clone(&readers).run(Box::new(move || go_on(scan, readers, done)));
+fn run_scan(mut scan: CompactionScan, readers: Arc<dyn Readers>, done: watch::Sender<Option<Arc<Compaction>>>) {
+    if scan.step(KEYS_PER_STEP) {
+        Arc::clone(&readers).run(Box::new(move || run_scan(scan, readers, done)));
     } else {
         done.send_replace(Some(Arc::new(scan.finish())));
     }
@@ -126,7 +126,7 @@ mod tests {
     async fn large_store_hashes_small_compactions_on_demand() {
         let (mut store, hashes) = (store(), CompactionHashes::new(Arc::new(OnTheSpot)));
         let mut expected = Vec::new();
-        for keys in [0..2 * LOOKS_AT_ONCE, 5..8, 7..12, 100..101] {
+        for keys in [0..2 * KEYS_PER_STEP, 5..8, 7..12, 100..101] {
             keys.for_each(|key| drop(store.write().put(&key.to_le_bytes(), b"value", LeaseId(0))));
             expected.push(HashKv::begin(store.current(), 0).unwrap().finish());
             store.compact(store.revision()).unwrap();
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn early_request_waits_while_scan_runs_in_steps() {
         let mut store = store();
-        for number in 0..2 * LOOKS_AT_ONCE as u64 {
+        for number in 0..2 * KEYS_PER_STEP as u64 {
             let mut write = store.write();
             write.put(&(number % 1000).to_le_bytes(), b"value", LeaseId(0));
             write.finish();

@@ -26,7 +26,7 @@ use crate::published::Published;
 use crate::query::{Query, ask};
 use crate::readers::{Readers, run_on};
 use crate::reads::{Evaluator, MaybeLoaded, ReadError};
-use crate::replies::Answer;
+use crate::replies::Completion;
 use crate::storage::value_store::ValueStore;
 use crate::take_over::TakeOver;
 use detcd_engine::effects::Read;
@@ -117,7 +117,7 @@ pub(crate) struct RequestCall {
     pub(crate) require_leader: bool,
     pub(crate) caller: Caller,
     pub(crate) origin: Origin,
-    pub(crate) client: oneshot::Sender<Answer>,
+    pub(crate) client: oneshot::Sender<Completion>,
 }
 
 /// Sets `Flags::has_abandoned` if it is dropped before the request is answered.
@@ -149,36 +149,36 @@ impl MemberHandle {
     /// Sends a request to the engine and waits for the reply, with all its values loaded. Dropping the future abandons
     /// the request.
     pub async fn request(&self, request: Request, require_leader: bool) -> Result<Reply, RequestError> {
-        Ok(self.request_by(&self.proof, request, require_leader).await?)
+        Ok(self.request_as(&self.proof, request, require_leader).await?)
     }
 
     /// Like `request`, with these credentials.
-    pub(crate) async fn request_by(
+    pub(crate) async fn request_as(
         &self,
         proof: &Proof,
         request: Request,
         require_leader: bool,
     ) -> Result<Reply, ReadError> {
-        let mut reply = self.reply_by(proof, request, require_leader).await?.load().await?;
+        let mut reply = self.reply_as(proof, request, require_leader).await?.load().await?;
         reply.response.drop_unused_values();
         Ok(reply)
     }
 
-    /// Like `request_by`, but the caller loads the values.
-    pub(crate) async fn reply_by(
+    /// Like `request_as`, but the caller loads the values.
+    pub(crate) async fn reply_as(
         &self,
         proof: &Proof,
         request: Request,
         require_leader: bool,
     ) -> Result<MaybeLoaded<Reply>, ReadError> {
-        match self.answer_by(proof, request, require_leader).await? {
+        match self.dispatch_as(proof, request, require_leader).await? {
             Ok(reply) => Ok(reply),
             Err(read) => self.evaluator().reply(read).await,
         }
     }
 
-    /// Like `reply_by`, but returns a read that is too large to be evaluated on this task.
-    pub(crate) async fn answer_by(
+    /// Like `reply_as`, but returns a read that is too large to be evaluated on this task.
+    pub(crate) async fn dispatch_as(
         &self,
         proof: &Proof,
         request: Request,
@@ -187,13 +187,13 @@ impl MemberHandle {
         if self.store.damage.has_versions() {
             Box::pin(self.reject_doomed_write(proof, &request)).await?;
         }
-        Ok(match self.ask_by(proof, request, require_leader).await {
-            Answer::Done(Err(Gate::REJECTION)) => {
+        Ok(match self.submit_as(proof, request, require_leader).await {
+            Completion::Done(Err(Gate::REJECTION)) => {
                 return Err(ReadError::Gate(self.take_over().gate().unwrap_or_default().phase));
             }
-            Answer::Done(reply) => Ok(MaybeLoaded::Loaded(reply?)),
-            Answer::Unloaded(reply) => Ok(MaybeLoaded::Unloaded(reply)),
-            Answer::Read(read) => self.evaluator().small_reply(&read).transpose()?.ok_or(read),
+            Completion::Done(reply) => Ok(MaybeLoaded::Loaded(reply?)),
+            Completion::Unloaded(reply) => Ok(MaybeLoaded::Unloaded(reply)),
+            Completion::Read(read) => self.evaluator().small_reply(&read).transpose()?.ok_or(read),
         })
     }
 
@@ -244,7 +244,7 @@ impl MemberHandle {
 
     /// Runs long work on a reader thread and waits for it. The work is skipped if the future is dropped
     /// before it starts.
-    pub(crate) async fn elsewhere<T: Send + 'static>(
+    pub(crate) async fn run_on_reader<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RequestError> {
@@ -253,13 +253,13 @@ impl MemberHandle {
 
     /// Calls `piece` on the reader threads until it returns a result, and returns that with `work`. Other
     /// long reads run between the calls. Dropping the future cancels the remaining calls.
-    pub(crate) async fn elsewhere_in_pieces<W: Send + 'static, T: Send + 'static>(
+    pub(crate) async fn run_steps_on_readers<W: Send + 'static, T: Send + 'static>(
         &self,
         mut work: W,
         piece: fn(&mut W) -> Option<T>,
     ) -> Result<(T, W), RequestError> {
         loop {
-            let (result, rest) = self.elsewhere(move || (piece(&mut work), work)).await?;
+            let (result, rest) = self.run_on_reader(move || (piece(&mut work), work)).await?;
             match result {
                 Some(result) => return Ok((result, rest)),
                 None => work = rest,
@@ -296,15 +296,15 @@ impl MemberHandle {
         (!self.watches.is_closed()).then(|| self.flags.is_on_standby.load(Ordering::Relaxed))
     }
 
-    /// Like `request_by`, but the caller evaluates a read.
-    pub(crate) async fn ask_by(&self, proof: &Proof, request: Request, require_leader: bool) -> Answer {
+    /// Like `request_as`, but the caller evaluates a read.
+    pub(crate) async fn submit_as(&self, proof: &Proof, request: Request, require_leader: bool) -> Completion {
         let caller = match proof {
             Proof::None => Caller::Anonymous,
             proof => match self.caller(proof).await {
                 Ok(caller) => caller,
                 Err(refusal) => {
                     self.callers.audit().inspect(|audit| audit.refused("", &refusal));
-                    return Answer::Done(Err(refusal));
+                    return Completion::Done(Err(refusal));
                 }
             },
         };
@@ -315,17 +315,17 @@ impl MemberHandle {
         let answer = match (may_skip_turn.then(|| self.published.get()).flatten(), request) {
             (Some(state), Request::Range(range)) if state.serves(&range) => {
                 match state.read(&caller, range) {
-                    Ok(read) => Answer::Read(Box::new(read)),
-                    Err(refusal) => Answer::Done(Err(refusal)),
+                    Ok(read) => Completion::Read(Box::new(read)),
+                    Err(refusal) => Completion::Done(Err(refusal)),
                 }
             }
             (state, request) => {
                 // The main loop copies whatever it changes while a view exists.
                 drop(state);
-                self.ask_main_loop(caller, request, require_leader, began).await
+                self.send_to_main_loop(caller, request, require_leader, began).await
             }
         };
-        let refusal = if let Answer::Done(Err(refusal)) = &answer { Some(refusal) } else { None };
+        let refusal = if let Completion::Done(Err(refusal)) = &answer { Some(refusal) } else { None };
         self.metrics.requests.decided(kind, refusal.is_none(), began.elapsed());
         if let Some(audited) = audited {
             audited.decided(refusal);
@@ -333,25 +333,25 @@ impl MemberHandle {
         answer
     }
 
-    async fn ask_main_loop(
+    async fn send_to_main_loop(
         &self,
         caller: Caller,
         request: Request,
         require_leader: bool,
         began: Stopwatch,
-    ) -> Answer {
+    ) -> Completion {
         let size_bytes = write_bytes(&request);
         // The filter keeps ordinary writes off the lock.
         if let Some(bytes) = size_bytes.filter(|bytes| *bytes > 1 << 20)
             && let Some(member) = self.addresses.too_old_for(bytes)
         {
             tracing::warn!(remote_peer_id = %member, bytes, "rejected a write that another member's release cannot receive; upgrade that member");
-            return Answer::Done(Err(RequestError::RequestTooLarge));
+            return Completion::Done(Err(RequestError::RequestTooLarge));
         }
         let permit = match size_bytes {
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
-                Err(error) => return Answer::Done(Err(error)),
+                Err(error) => return Completion::Done(Err(error)),
             },
             None => None,
         };
@@ -363,11 +363,11 @@ impl MemberHandle {
         let (client, answer) = oneshot::channel();
         let call = RequestCall { request, require_leader, caller, origin: self.origin, client };
         let answer = match self.requests.send(call).await {
-            Ok(()) => answer.await.unwrap_or(Answer::Done(Err(RequestError::Stopped))),
-            Err(_) => Answer::Done(Err(RequestError::Stopped)),
+            Ok(()) => answer.await.unwrap_or(Completion::Done(Err(RequestError::Stopped))),
+            Err(_) => Completion::Done(Err(RequestError::Stopped)),
         };
         waiting.is_answered = true;
-        if let Some(permit) = permit.filter(|_| !matches!(&answer, Answer::Done(Err(_)))) {
+        if let Some(permit) = permit.filter(|_| !matches!(&answer, Completion::Done(Err(_)))) {
             permit.applied();
         }
         answer

@@ -5,7 +5,7 @@ use detcd_engine::time::Time;
 use std::sync::Mutex;
 
 /// The minimum interval between two lines of one kind.
-const LINE_EVERY_MS: u64 = 1000;
+const LINE_INTERVAL_MS: u64 = 1000;
 
 /// The rate limiter for one kind of log line.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl LineLimit {
     /// If a line may be logged now, returns the number of lines suppressed since the last one. Otherwise
     /// counts this line as suppressed and returns `None`.
     pub fn due(&self, now: Time) -> Option<u64> {
-        self.due_every(now, LINE_EVERY_MS)
+        self.due_every(now, LINE_INTERVAL_MS)
     }
 
     pub(crate) fn due_every(&self, now: Time, interval_ms: u64) -> Option<u64> {

@@ -6,14 +6,14 @@
 
 use crate::callers::Callers;
 use crate::handle::MemberHandle;
-use crate::readers::answering;
+use crate::readers::job_with_result;
 use detcd_engine::request::{
     Authenticate, Authenticated, Call, Identity, PasswordOf, Reply, RequestError, Secret,
 };
 use std::sync::Arc;
 
 /// The maximum number of attempts at a login that races with auth changes.
-const TRIES_MAX: usize = 20;
+const ATTEMPTS_MAX: usize = 20;
 
 /// Verifies a user's password and returns a new token.
 ///
@@ -38,7 +38,7 @@ async fn token(member: &MemberHandle, name: String, password: String) -> Result<
     // A linearizable read, so that a password change acknowledged by another member is visible here.
     ask(member, detcd_engine::request::AuthStatus).await?;
     let password: Arc<str> = Arc::from(password);
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let known = ask(member, PasswordOf(name.clone())).await?.response;
         let (user, given, hash) = (name.clone(), Arc::clone(&password), known.hash);
         on_password_thread(member, move |callers| callers.check_password(&user, &given, &hash)).await??;
@@ -84,7 +84,7 @@ async fn on_password_thread<T: Send + 'static>(
     work: impl FnOnce(&Callers) -> T + Send + 'static,
 ) -> Result<T, RequestError> {
     let callers = Arc::clone(&member.callers);
-    let (job, done) = answering(move || work(&callers));
+    let (job, done) = job_with_result(move || work(&callers));
     member.callers.passwords().run(job)?;
     done.await.map_err(|_| RequestError::Stopped)
 }

@@ -12,7 +12,7 @@ pub(crate) use membership::MembershipLog;
 use crate::clock::Clock;
 use crate::line_limit::LineLimit;
 use crate::metrics::{Metrics, TaskMetrics};
-use crate::peer::log_refusal;
+use crate::peer::log_rejection;
 use compactions::CompactionLog;
 use detcd_engine::effects::Installed;
 use detcd_engine::engine::Status;
@@ -74,7 +74,7 @@ impl Logs {
         effects.compactions.iter().for_each(|step| self.compactions.note(step, now, metrics));
         for (member, reason) in &effects.refused {
             let lines = if reason.starts_with(FORK_PREFIX) { &self.forks } else { &self.refusals };
-            log_refusal(lines, now, &format!("from member {member}: {reason}"));
+            log_rejection(lines, now, &format!("from member {member}: {reason}"));
         }
         if let Some(Installed { index, term, applied_before }) = effects.installed {
             tracing::info!(
@@ -106,7 +106,7 @@ impl Logs {
 
     /// Measures a turn, and warns if it was slow.
     pub(crate) fn note_turn(&self, clock: &dyn Clock, inputs: usize, took: Duration, metrics: &TaskMetrics) {
-        let Some(expected) = metrics.turned(inputs, took) else { return };
+        let Some(expected) = metrics.record_turn(inputs, took) else { return };
         if let Some(left_out) = self.slow_turns.due(clock.now()) {
             tracing::warn!(?took, expected_duration = ?expected, inputs, left_out, "apply request took too long");
         }

@@ -74,7 +74,7 @@ pub trait Observer: Send + Sync + fmt::Debug {
 
 /// The destinations of the engine's output.
 #[derive(Debug)]
-pub(crate) struct Outlets {
+pub(crate) struct Sinks {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) log: mpsc::UnboundedSender<LogJob>,
@@ -100,7 +100,7 @@ pub(crate) struct MainLoop {
     engine: Engine,
     clock: Arc<dyn Clock>,
     inboxes: Inboxes,
-    outlets: Outlets,
+    sinks: Sinks,
     replies: Replies,
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Box<QueuedResponse>>>,
     /// Received snapshots that the engine has yet to accept or reject.
@@ -122,7 +122,7 @@ impl MainLoop {
         engine: Engine,
         clock: Arc<dyn Clock>,
         inboxes: Inboxes,
-        outlets: Outlets,
+        sinks: Sinks,
         replies: Replies,
     ) -> MainLoop {
         let (streams, offered, now) = (BTreeMap::new(), Vec::new(), clock.now());
@@ -131,7 +131,7 @@ impl MainLoop {
             engine,
             clock,
             inboxes,
-            outlets,
+            sinks,
             replies,
             streams,
             offered,
@@ -149,12 +149,12 @@ impl MainLoop {
         self.dispatch(*first_output);
         while self.inboxes.wait(&mut turn, &*self.clock, self.wake_at).await {
             let (began, inputs) = (Stopwatch::start(), turn.len());
-            self.outlets.publisher.set(None);
+            self.sinks.publisher.set(None);
             self.handle_turn(&mut turn);
             let output = self.engine.poll();
             turn.is_continuation = output.has_more_work;
             self.dispatch(output);
-            self.outlets.logs.note_turn(&*self.clock, inputs, began.elapsed(), &self.outlets.metrics.tasks);
+            self.sinks.logs.note_turn(&*self.clock, inputs, began.elapsed(), &self.sinks.metrics.tasks);
         }
     }
 
@@ -164,7 +164,7 @@ impl MainLoop {
         for delivered in turn.peers.drain(..) {
             let event = match delivered {
                 Delivered::Message { message, .. } => {
-                    self.outlets.observer.iter().for_each(|observer| observer.receives(&message));
+                    self.sinks.observer.iter().for_each(|observer| observer.receives(&message));
                     Input::Peer(message).into()
                 }
                 Delivered::Gone(member) => Event::MemberGone(member),
@@ -175,7 +175,7 @@ impl MainLoop {
         turn.watches.drain(..).for_each(|(stream, call)| self.handle_watch(now, stream, call));
         turn.requests.drain(..).for_each(|call| self.handle_request(now, call));
         // Clear the flag first, so that a request abandoned during the scan is found in the next turn.
-        if self.outlets.flags.has_abandoned.swap(false, Ordering::AcqRel) {
+        if self.sinks.flags.has_abandoned.swap(false, Ordering::AcqRel) {
             for id in self.replies.abandoned() {
                 self.engine.handle(now, Input::Abandon(id).into());
             }
@@ -239,16 +239,16 @@ impl MainLoop {
 
     fn survey_storage(&mut self, now: Time) {
         self.survey_at = now.plus_ms(SURVEY_INTERVAL_MS);
-        let metrics = &self.outlets.metrics.storage;
-        self.outlets.store.survey(now, self.engine.status().leader.is_some(), metrics);
-        let (state, limits) = (self.engine.state(), self.outlets.store.limits());
+        let metrics = &self.sinks.metrics.storage;
+        self.sinks.store.survey(now, self.engine.status().leader.is_some(), metrics);
+        let (state, limits) = (self.engine.state(), self.sinks.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
-        self.outlets.store.fit_around(state);
-        if self.outlets.store.begin_cache_sweep(state.store().revision()) {
-            let (store, view) = (Arc::clone(&self.outlets.store), state.store().view());
-            self.outlets.readers.run(Box::new(move || store.sweep_cache(&view)));
+        self.sinks.store.resize_for(state);
+        if self.sinks.store.begin_cache_sweep(state.store().revision()) {
+            let (store, view) = (Arc::clone(&self.sinks.store), state.store().view());
+            self.sinks.readers.run(Box::new(move || store.sweep_cache(&view)));
         }
-        let (store, spare_bytes) = (&self.outlets.store, limits.spare_bytes(used_index_bytes(state)));
+        let (store, spare_bytes) = (&self.sinks.store, limits.spare_bytes(used_index_bytes(state)));
         let is_contended = store.memory.is_contended(Use::Sorts);
         store.stalls.note_peak(std::mem::take(&mut self.index_peak_bytes));
         let revoked = store.stalls.survey(now, full_index_bytes(state), spare_bytes, is_contended);
@@ -258,13 +258,13 @@ impl MainLoop {
                 "ending responses that their clients do not read, because their memory is needed"
             );
             metrics.revoked_streams.inc_by(revoked.len() as u64);
-            self.outlets.readers.run(Box::new(move || drop(revoked)));
+            self.sinks.readers.run(Box::new(move || drop(revoked)));
         }
         let survey = Survey {
-            wal_removed_index: self.outlets.wal.removed_index(),
-            oldest_catch_up_read: self.outlets.wal.pending.oldest(),
-            unused_files: self.outlets.store.unused(),
-            disk_bytes: self.outlets.store.reserve.capacity_bytes(),
+            wal_removed_index: self.sinks.wal.removed_index(),
+            oldest_catch_up_read: self.sinks.wal.pending.oldest(),
+            unused_files: self.sinks.store.unused(),
+            disk_bytes: self.sinks.store.reserve.capacity_bytes(),
         };
         self.engine.handle(now, StorageEvent::Surveyed(survey).into());
     }

@@ -9,7 +9,7 @@ mod ledger;
 use crate::admission::current_connection;
 use detcd_engine::probe;
 use detcd_engine::storage::{Limits, Parts};
-use ledger::{Ledger, Place};
+use ledger::{Ledger, ReservationState};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -69,7 +69,7 @@ impl Account {
     /// Reserves the memory, or queues for it. The caller must not hold another reservation for the same use.
     pub fn ask(self: &Arc<Self>, purpose: Use, size_bytes: u64) -> Reservation {
         let place = self.ledger().ask(purpose, size_bytes, current_connection());
-        if matches!(place, Place::Queued(_)) && purpose != Use::Requests {
+        if matches!(place, ReservationState::Queued(_)) && purpose != Use::Requests {
             probe!("read_waited_for_memory");
             self.read_waits.fetch_add(1, Ordering::Relaxed);
         }
@@ -85,7 +85,7 @@ impl Account {
 
     /// Reserves memory for a response, if it is free.
     pub(crate) fn try_hold(self: &Arc<Self>, size_bytes: u64) -> Option<Reservation> {
-        let place = Place::Granted(self.ledger().try_take(Use::Responses, size_bytes)?);
+        let place = ReservationState::Granted(self.ledger().try_take(Use::Responses, size_bytes)?);
         Some(Reservation { account: Arc::clone(self), purpose: Use::Responses, size_bytes, place })
     }
 
@@ -151,18 +151,18 @@ pub struct Reservation {
     account: Arc<Account>,
     purpose: Use,
     size_bytes: u64,
-    place: Place,
+    place: ReservationState,
 }
 
 impl Reservation {
     /// Whether the memory was granted as of the last poll.
     pub fn is_granted(&self) -> bool {
-        matches!(self.place, Place::Granted(_))
+        matches!(self.place, ReservationState::Granted(_))
     }
 
     pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Place::Queued(ticket) = self.place {
-            self.place = self.account.ledger().look(self.purpose, self.size_bytes, ticket, cx.waker());
+        if let ReservationState::Queued(ticket) = self.place {
+            self.place = self.account.ledger().poll_reservation(self.purpose, self.size_bytes, ticket, cx.waker());
             probe!("memory_granted_after_a_wait", self.is_granted());
         }
         if self.is_granted() { Poll::Ready(()) } else { Poll::Pending }
@@ -173,13 +173,13 @@ impl Reservation {
         assert!(self.is_granted(), "a reservation of {} bytes shrinks while it waits", self.size_bytes);
         let returned_bytes = self.size_bytes.saturating_sub(size_bytes);
         self.size_bytes -= returned_bytes;
-        self.account.ledger().give_back(self.purpose, returned_bytes, self.place);
+        self.account.ledger().release(self.purpose, returned_bytes, self.place);
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.account.ledger().give_back(self.purpose, self.size_bytes, self.place);
+        self.account.ledger().release(self.purpose, self.size_bytes, self.place);
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Query {
         received: ReceivedSnapshot,
         file: SnapshotTmp,
         name: SnapshotName,
-        answer: oneshot::Sender<Fate>,
+        answer: oneshot::Sender<InstallOutcome>,
     },
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn ask<T>(
 
 /// The outcome of `Query::InstallSnapshot`.
 #[derive(Debug)]
-pub(crate) enum Fate {
+pub(crate) enum InstallOutcome {
     /// The engine has installed it, and its file has its final name.
     Installed,
     /// The member's state is at least as new.

@@ -17,7 +17,7 @@ pub const KEYS_HERE_MAX: u64 = 2_000;
 
 /// The number of keys or changes that a reader thread scans before it yields to other reads. Takes a few
 /// milliseconds.
-pub(crate) const LOOKS_AT_ONCE: usize = 10_000;
+pub(crate) const KEYS_PER_STEP: usize = 10_000;
 
 /// Threads for long reads.
 pub trait Readers: Send + Sync + fmt::Debug {
@@ -42,7 +42,7 @@ pub trait Readers: Send + Sync + fmt::Debug {
 
 /// Wraps `work` in a job, and returns it with the receiver of its result. The work is skipped if the receiver
 /// is dropped before the job starts.
-pub(crate) fn answering<T: Send + 'static>(
+pub(crate) fn job_with_result<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> (Job, oneshot::Receiver<T>) {
     let (asker, done) = oneshot::channel();
@@ -61,7 +61,7 @@ pub(crate) async fn run_on<T: Send + 'static>(
     readers: &dyn Readers,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {
-    let (job, done) = answering(|| {
+    let (job, done) = job_with_result(|| {
         let began = Stopwatch::start();
         (work(), began.elapsed())
     });
@@ -91,10 +91,10 @@ mod tests {
 
     #[test]
     fn work_is_skipped_if_receiver_is_dropped() {
-        let (job, mut done) = answering(|| 5);
+        let (job, mut done) = job_with_result(|| 5);
         job();
         assert_eq!(done.try_recv(), Ok(5));
-        let (job, done) = answering(|| panic!("the work was not skipped"));
+        let (job, done) = job_with_result(|| panic!("the work was not skipped"));
         drop::<oneshot::Receiver<()>>(done);
         job();
     }

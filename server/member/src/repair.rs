@@ -46,7 +46,7 @@ use std::sync::{Arc, Mutex};
 const VALUES_MAX: usize = 256;
 const RETRY_MS: u64 = 1000;
 /// An I/O error that lasts this long counts as corruption.
-const LASTING_MS: u64 = 2000;
+const PERSISTENT_ERROR_MS: u64 = 2000;
 /// The longest wait between two attempts to rewrite a file, in multiples of `RETRY_MS`.
 const REWRITE_WAITS_MAX: u64 = 64;
 const LOG_INTERVAL_MS: u64 = 10_000;
@@ -91,7 +91,7 @@ impl Repair for Repairer {
     fn file_is_corrupt(self: Arc<Self>, number: u64, error: &DiskError) {
         if self.member.store.damage.add_file(number) {
             tracing::error!(%error, "a value file is corrupt; rewriting it with values from the other members");
-            self.member.metrics.tasks.found_damaged(1);
+            self.member.metrics.tasks.count_damaged(1);
             self.damage_changed();
         }
     }
@@ -108,12 +108,12 @@ impl Repairer {
             return Err(Unreadable { stub: stubs[0].clone(), verdict: Verdict::Unavailable });
         };
         let (mut verdicts, is_corrupt) = self.read_current(&state, stubs).await;
-        self.ask_peers(&state, stubs, &mut verdicts).await;
+        self.fetch_from_peers(&state, stubs, &mut verdicts).await;
         let (damage, now, mut first_failure) = (&self.member.store.damage, self.member.clock.now(), None);
         for (stub, mut verdict) in stubs.iter().zip(verdicts) {
             if stub.is_loaded() || verdict == Verdict::Compacted {
                 damage.remove_version(stub.position());
-            } else if now.ms_since(damage.add_version(stub, now)) < LASTING_MS && !is_corrupt {
+            } else if now.ms_since(damage.add_version(stub, now)) < PERSISTENT_ERROR_MS && !is_corrupt {
                 verdict = verdict.max(Verdict::Unavailable);
             }
             if !stub.is_loaded() {
@@ -148,7 +148,7 @@ impl Repairer {
     }
 
     /// Asks all peers at once, so that one that is down causes no delay.
-    async fn ask_peers(&self, state: &StateView, stubs: &mut [&mut RecordRef], verdicts: &mut [Verdict]) {
+    async fn fetch_from_peers(&self, state: &StateView, stubs: &mut [&mut RecordRef], verdicts: &mut [Verdict]) {
         let is_wanted = |at: &usize| !stubs[*at].is_loaded() && verdicts[*at] != Verdict::Compacted;
         let wanted: Vec<usize> = (0..stubs.len()).filter(is_wanted).collect();
         let values = wanted.iter().map(|at| wanted_value(stubs[*at])).collect();

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 /// The main loop's response to a client's task.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Completion {
     /// The engine has answered.
     Done(Result<Reply, RequestError>),
     /// A write was applied, and the values that it returns are not loaded.
@@ -30,7 +30,7 @@ pub(crate) struct Replies {
     boot: u32,
     /// The counter of the ring's front.
     front: u64,
-    ring: VecDeque<Option<oneshot::Sender<Answer>>>,
+    ring: VecDeque<Option<oneshot::Sender<Completion>>>,
 }
 
 impl Replies {
@@ -39,14 +39,14 @@ impl Replies {
     }
 
     /// Registers a waiting client and allocates its request ID.
-    pub(crate) fn expect(&mut self, client: oneshot::Sender<Answer>) -> RequestId {
+    pub(crate) fn expect(&mut self, client: oneshot::Sender<Completion>) -> RequestId {
         let counter = self.front + self.ring.len() as u64;
         self.ring.push_back(Some(client));
         self.id(counter)
     }
 
     /// Sends the response to a client, unless it has stopped waiting.
-    pub(crate) fn answer(&mut self, id: RequestId, answer: Answer) {
+    pub(crate) fn answer(&mut self, id: RequestId, answer: Completion) {
         assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
         if let Some(client) = self.take(id.counter) {
             // The send fails only if the client has stopped waiting.
@@ -56,7 +56,7 @@ impl Replies {
 
     /// Removes the clients that have stopped waiting, and returns their request IDs.
     pub(crate) fn abandoned(&mut self) -> Vec<RequestId> {
-        let gone = |client: &Option<oneshot::Sender<Answer>>| {
+        let gone = |client: &Option<oneshot::Sender<Completion>>| {
             client.as_ref().is_some_and(oneshot::Sender::is_closed)
         };
         let places = self.ring.iter().enumerate().filter(|(_, client)| gone(client));
@@ -71,7 +71,7 @@ impl Replies {
         RequestId { member: self.member, boot: self.boot, counter }
     }
 
-    fn take(&mut self, counter: u64) -> Option<oneshot::Sender<Answer>> {
+    fn take(&mut self, counter: u64) -> Option<oneshot::Sender<Completion>> {
         let place = usize::try_from(counter.checked_sub(self.front)?).ok()?;
         let client = self.ring.get_mut(place)?.take();
         while let Some(None) = self.ring.front() {
@@ -99,8 +99,8 @@ mod tests {
         for (id, error) in
             [(1, RequestError::Timeout), (0, RequestError::NoSpace), (2, RequestError::Corrupt)]
         {
-            replies.answer(ids[id], Answer::Done(Err(error)));
-            let Ok(Answer::Done(Err(found))) = waiting[id].try_recv() else { panic!("no answer to {id}") };
+            replies.answer(ids[id], Completion::Done(Err(error)));
+            let Ok(Completion::Done(Err(found))) = waiting[id].try_recv() else { panic!("no answer to {id}") };
             assert_eq!(found, error);
         }
         assert_eq!(replies.ring.len(), 0);
@@ -117,6 +117,6 @@ mod tests {
         drop(gone);
         assert_eq!(replies.abandoned(), [left]);
         assert_eq!(replies.abandoned(), []);
-        replies.answer(left, Answer::Done(Err(RequestError::Timeout)));
+        replies.answer(left, Completion::Done(Err(RequestError::Timeout)));
     }
 }

@@ -25,7 +25,7 @@ fn interval_entries() -> u64 {
 
 /// Hashes are kept this far before and after the applied index, because members reach an entry at different
 /// times.
-fn kept_entries() -> u64 {
+fn retained_entries() -> u64 {
     64 * interval_entries()
 }
 
@@ -66,7 +66,7 @@ impl Hashes {
 
     fn compute(&mut self, cx: Context<'_>, is_isolated: bool, actions: &mut Vec<Action>) {
         let (index, hash) = (cx.state.applied().0, cx.state.hash());
-        self.by_index = self.by_index.split_off(&index.saturating_sub(kept_entries()));
+        self.by_index = self.by_index.split_off(&index.saturating_sub(retained_entries()));
         self.by_index.entry(index).or_default().insert(cx.config.member, hash);
         self.newest = Some((index, hash));
         (self.newest_at, self.due_at) = (cx.now, cx.now);
@@ -94,7 +94,7 @@ impl Hashes {
         }
     }
 
-    pub(super) fn repeat_to(&self, member: MemberId, actions: &mut Vec<Action>) {
+    pub(super) fn resend_to(&self, member: MemberId, actions: &mut Vec<Action>) {
         actions.extend(
             self.newest.map(|(index, hash)| Action::Send(member, PeerBody::StateHash { index, hash })),
         );
@@ -107,7 +107,7 @@ impl Hashes {
         is_isolated: bool,
         actions: &mut Vec<Action>,
     ) {
-        if index.abs_diff(cx.state.applied().0) > kept_entries() {
+        if index.abs_diff(cx.state.applied().0) > retained_entries() {
             return;
         }
         let known = self.by_index.entry(index).or_default();

@@ -40,8 +40,8 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
         // A history that has removed this member cannot overwrite it. This member's side may be a majority
         // that is temporarily leaderless.
         (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
-        (_, false) if own.history.has_left_behind(&theirs.history) => Verdict::Continue,
-        (true, true) if own.history.has_left_behind(&theirs.history) && has_no_later_writes => {
+        (_, false) if own.history.supersedes(&theirs.history) => Verdict::Continue,
+        (true, true) if own.history.supersedes(&theirs.history) && has_no_later_writes => {
             Verdict::Continue
         }
         _ => Verdict::Alarm,

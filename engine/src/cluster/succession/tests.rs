@@ -69,7 +69,7 @@ fn each_cause_tolerates_only_some_flaws_of_a_successor() {
     use HandoverCause::*;
     let flaws: [(&str, Flaw); 9] = [
         ("none", |_, _| {}),
-        ("resting", |report, _| report.is_resting = true),
+        ("resting", |report, _| report.is_in_cooldown = true),
         ("cut", |report, _| report.unreachable = vec![THIRD]),
         ("damaged", |report, _| report.is_damaged = true),
         ("full", |report, _| report.is_full = true),

@@ -115,7 +115,7 @@ fn shuffled_versions_rebuild_the_same_store() {
             store.compact(compacted).expect("later than the last");
             while store.compact_slice(10) {}
             let rebuilt =
-                rebuild(store.revision(), compacted, versions.iter().cloned().collect(), Forgotten::LeftOut)
+                rebuild(store.revision(), compacted, versions.iter().cloned().collect(), Forgotten::Skipped)
                     .expect("valid");
             assert_eq!(rebuilt.store.hash(), store.hash(), "{prefix:?} compacted at {compacted}");
             assert!(rebuilt.store.current().records().eq(store.current().records()));

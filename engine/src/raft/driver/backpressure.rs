@@ -18,7 +18,7 @@ const BACKLOG_BYTES_MIN: usize = 16 * 1024 * 1024;
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// With this many writes in flight, a follower drops the messages that would wait behind them.
 const WRITES_IN_FLIGHT_MAX: usize = 1024;
-const WRITES_PILED_UP: usize = 8;
+const QUEUED_WRITES_MAX: usize = 8;
 
 impl Driver {
     /// Returns the number of in-flight writes that a leader's next entry should wait for. Writes that the
@@ -53,13 +53,13 @@ impl Driver {
         self.is_congested = is_congested;
     }
 
-    fn refuses_entries(&self) -> bool {
+    fn rejects_entries(&self) -> bool {
         self.is_congested || self.is_backlogged()
     }
 
     /// `RawNode::step`, with backpressure.
     pub(super) fn step_throttled(&mut self, from: MemberId, mut message: RaftMessage) -> raft::Result<()> {
-        if message.kind == RaftMessageKind::Append && self.refuses_entries() {
+        if message.kind == RaftMessageKind::Append && self.rejects_entries() {
             probe!("entries_refused");
             // The next append is rejected, which stops the leader until a heartbeat response is not busy.
             message.entries.clear();
@@ -88,8 +88,8 @@ impl Driver {
         }
         let overtakes = message.term <= self.persisted_term;
         // Responses that pile up behind a hung disk arrive together, and each would cause an append.
-        let is_pending = if overtakes { has_writes } else { self.in_flight.len() >= WRITES_PILED_UP };
-        message.reject = is_pending || self.refuses_entries();
+        let is_pending = if overtakes { has_writes } else { self.in_flight.len() >= QUEUED_WRITES_MAX };
+        message.reject = is_pending || self.rejects_entries();
         overtakes
     }
 

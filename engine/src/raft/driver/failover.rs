@@ -47,7 +47,7 @@ impl Driver {
         self.failover = Some(Failover {
             term: self.term(),
             in_flight_until: now.plus_ms(round_ms),
-            next_at: now.plus_ms(wait_ms + if self.is_reluctant { 2 * round_ms } else { 0 }),
+            next_at: now.plus_ms(wait_ms + if self.is_campaign_delayed { 2 * round_ms } else { 0 }),
             round_ms,
             until: now.plus_ms(self.heartbeat_interval_ms * self.election_ticks as u64),
             skips_turn: false,

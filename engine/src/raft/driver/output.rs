@@ -118,7 +118,7 @@ impl Driver {
         self.raw.advance_append_async(ready);
 
         let must_wait = match self.is_leader() {
-            true => self.must_leader_wait(),
+            true => self.must_persist_before_send(),
             false => !self.in_flight.is_empty() || !write.records.is_empty(),
         };
         for message in &messages {
@@ -193,7 +193,7 @@ impl Driver {
 
     /// Whether a leader's messages must wait for its disk. A single voter becomes leader before its term is
     /// persisted. If it sent entries and crashed, it would lead the same term again with different entries.
-    pub(super) fn must_leader_wait(&self) -> bool {
+    pub(super) fn must_persist_before_send(&self) -> bool {
         self.persisted_term < self.term() || self.has_unpersisted_change()
     }
 

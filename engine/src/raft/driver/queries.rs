@@ -102,7 +102,7 @@ impl Driver {
     }
 
     /// The index for a read that begins now, if this member is the only voter.
-    pub(crate) fn read_index_alone(&self) -> Option<u64> {
+    pub(crate) fn single_voter_read_index(&self) -> Option<u64> {
         (self.raw.raft.prs().is_singleton() && self.can_read()).then(|| self.committed())
     }
 

@@ -51,7 +51,7 @@ impl Driver {
             catch_up: CatchUp::default(),
             send_windows: BTreeMap::new(),
             failover: None,
-            is_reluctant: false,
+            is_campaign_delayed: false,
             is_congested: false,
             is_suspended: false,
             is_quarantined: false,
@@ -79,9 +79,9 @@ impl Driver {
             last_read: ReadTicket(0),
             reads: BTreeSet::new(),
             reads_dropped: Vec::new(),
-            reads_under: (0, Role::Follower),
+            reads_term_and_role: (0, Role::Follower),
         };
-        driver.reads_under = (driver.term(), driver.role());
+        driver.reads_term_and_role = (driver.term(), driver.role());
         if meta.voters == [config.member] && !config.member.is_witness() {
             // The only voter need not wait for an election timeout.
             driver.raw.campaign().expect("a voter with a settled log can campaign");

@@ -64,7 +64,7 @@ impl Driver {
         // with a seeded value before it is used: docs/raft-rs-hazards.md#election-timeouts.
         if self.raw.raft.election_elapsed == 0 {
             let spread = self.random.below(self.election_ticks as u64);
-            let least = self.election_ticks * (1 + usize::from(self.is_reluctant));
+            let least = self.election_ticks * (1 + usize::from(self.is_campaign_delayed));
             let timeout = least + usize::try_from(spread).expect("below a usize");
             self.raw.raft.set_randomized_election_timeout(timeout);
         }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// smaller.
 const WINDOW_ENTRIES: u64 = 4096;
 /// Scheduling alone can delay a heartbeat response by a tick.
-const PATIENCE_TICKS_MIN: usize = 3;
+const SILENCE_LIMIT_TICKS_MIN: usize = 3;
 /// Larger than an Ethernet frame. Every release echoes a heartbeat's context.
 const PADDING: &[u8] = &[0; 2048];
 
@@ -157,13 +157,13 @@ impl Driver {
         others.filter_map(|voter| Some(self.has_of_log(voter)?.0)).fold(self.committed(), u64::max)
     }
 
-    fn patience_ticks(&self) -> usize {
-        (self.election_ticks / 2).max(PATIENCE_TICKS_MIN)
+    fn silence_ticks_max(&self) -> usize {
+        (self.election_ticks / 2).max(SILENCE_LIMIT_TICKS_MIN)
     }
 
     fn lacks_data_quorum(&self) -> bool {
         let is_present = |voter: &MemberId| {
-            self.witnesses.silence(*voter) < self.patience_ticks() && !self.witnesses.slow.contains(voter)
+            self.witnesses.silence(*voter) < self.silence_ticks_max() && !self.witnesses.slow.contains(voter)
         };
         self.witnesses.are_lagging
             || self.data_voters().filter(is_present).count() <= self.voters().count() / 2
@@ -180,7 +180,7 @@ impl Driver {
             self.witnesses.silent_ticks.insert(member, self.witnesses.silence(member).saturating_add(1));
         }
         if self.is_leader() {
-            let ((on_any, on_quorum), patience) = (self.data_indexes(), self.patience_ticks());
+            let ((on_any, on_quorum), patience) = (self.data_indexes(), self.silence_ticks_max());
             let Witnesses { mark: (index, ticks), are_lagging, is_tick_due, .. } = &mut self.witnesses;
             *is_tick_due = true;
             if on_quorum >= *index {
@@ -216,7 +216,7 @@ impl Driver {
     pub(super) fn feed_witnesses(&mut self, output: &mut Output) {
         let members = self.raw.raft.prs().iter().map(|(id, _)| MemberId(*id));
         let mut witnesses: Vec<MemberId> = members.filter(|member| member.is_witness()).collect();
-        if witnesses.is_empty() || !self.is_leader() || self.must_leader_wait() {
+        if witnesses.is_empty() || !self.is_leader() || self.must_persist_before_send() {
             return;
         }
         witnesses.sort_unstable();
@@ -227,7 +227,7 @@ impl Driver {
         let mut is_ahead = false;
         for to in witnesses {
             // An isolated leader must not advance the witness beyond the next leader's log.
-            let is_heard = self.witnesses.silence(to) < PATIENCE_TICKS_MIN - 1;
+            let is_heard = self.witnesses.silence(to) < SILENCE_LIMIT_TICKS_MIN - 1;
             let completes_quorum = is_needed && is_heard;
             let mut feed = self.take_feed(to);
             if !is_needed {

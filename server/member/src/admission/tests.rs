@@ -1,5 +1,5 @@
 use super::*;
-use crate::clock::tests::{Hasty, Standing};
+use crate::clock::tests::{FastClock, Standing};
 use detcd_engine::random::Random;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, VecDeque};
@@ -95,7 +95,7 @@ fn window_saturates_slow_cluster_without_queueing() {
 
 #[tokio::test]
 async fn small_write_overtakes_bulk_load_and_large_write_times_out() {
-    let admission = Admission::new(Arc::new(Hasty::default()), 7000);
+    let admission = Admission::new(Arc::new(FastClock::default()), 7000);
     let _bulk = admission.admit(&Caller::Anonymous, 1024 * KIB).await.unwrap();
     let mut waiting = Box::pin(admission.admit(&Caller::Anonymous, 256 * KIB));
     assert!(waiting.as_mut().now_or_never().is_none());

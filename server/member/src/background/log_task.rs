@@ -5,7 +5,7 @@ use crate::disk::DiskError;
 use crate::failure::MemberError;
 use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
-use crate::query::Fate;
+use crate::query::InstallOutcome;
 use crate::storage::snapshot_file::{Named, SnapshotName, SnapshotTmp};
 use crate::storage::value_store::ValueStore;
 use crate::storage::wal::Wal;
@@ -47,7 +47,7 @@ pub(crate) struct TakenSnapshot {
     pub(crate) file: SnapshotTmp,
     pub(crate) name: SnapshotName,
     /// Notified once the file has been renamed into place.
-    pub(crate) receiver: oneshot::Sender<Fate>,
+    pub(crate) receiver: oneshot::Sender<InstallOutcome>,
 }
 
 /// The task that owns and writes the WAL.
@@ -59,7 +59,7 @@ pub(crate) struct LogTask {
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Arc<TaskMetrics>,
-    pub(crate) room: Room,
+    pub(crate) room: DiskSpace,
     /// A received snapshot that has been renamed into place, but whose installation the WAL does not record
     /// yet.
     pub(crate) named: Option<Named>,
@@ -67,7 +67,7 @@ pub(crate) struct LogTask {
 
 /// Tracks whether the disk is full, and which segments can be removed.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
+pub(crate) struct DiskSpace {
     /// The time of the next check for free space. `None` unless the disk is full.
     check_at: Option<Time>,
     /// Jobs that arrived while an append was waiting for free space.
@@ -79,9 +79,9 @@ pub(crate) struct Room {
     may_remove: bool,
 }
 
-impl Room {
-    pub(crate) fn covered_up_to(covered: u64) -> Room {
-        Room { covered, ..Room::default() }
+impl DiskSpace {
+    pub(crate) fn covered_up_to(covered: u64) -> DiskSpace {
+        DiskSpace { covered, ..DiskSpace::default() }
     }
 
     fn cover(&mut self, index: u64) {
@@ -158,7 +158,7 @@ impl LogTask {
                 LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }) => {
                     self.named = Some(file.name(name).await?);
                     // The requester may have stopped waiting.
-                    drop(receiver.send(Fate::Installed));
+                    drop(receiver.send(InstallOutcome::Installed));
                 }
                 LogJob::RemoveUpTo(index) => self.room.cover(index),
                 LogJob::Retain(retention) => self.room.retain(retention),

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::BoxFuture;
-use crate::clock::tests::Hasty;
+use crate::clock::tests::FastClock;
 use crate::disk::testing::power::{Kept, Machine, Tree};
 use crate::metrics::Metrics;
 use crate::peer::PeerInbox;
@@ -98,9 +98,9 @@ impl Running {
             jobs: queue,
             transport: Arc::clone(&post) as Arc<dyn Transport>,
             events: told,
-            clock: Arc::new(Hasty::default()),
+            clock: Arc::new(FastClock::default()),
             metrics: Arc::clone(&Metrics::new().tasks),
-            room: Room::default(),
+            room: DiskSpace::default(),
             named: None,
         };
         tokio::spawn(task.run(mpsc::unbounded_channel().0));
@@ -218,7 +218,7 @@ fn snapshot_rename_is_durable_before_wal_writes() {
         log.ask(LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }));
         log.ask(persist(3));
         log.persisted(3).await;
-        assert!(matches!(named.await, Ok(Fate::Installed)));
+        assert!(matches!(named.await, Ok(InstallOutcome::Installed)));
         let calls = log.machine.calls();
         assert_eq!(calls[before..][..2], ["rename /snap/received.snap.tmp", "sync /snap"]);
         assert!(log.machine.left(Kept::Nothing, Kept::Nothing).contains_key(&name.path(snap)));
@@ -237,7 +237,7 @@ fn only_two_received_snapshots_are_retained() {
             let file = writer.complete().await.expect("no disk error");
             let (name, (receiver, named)) = (SnapshotName { index, term: 1 }, oneshot::channel());
             log.ask(LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }));
-            assert!(matches!(named.await, Ok(Fate::Installed)));
+            assert!(matches!(named.await, Ok(InstallOutcome::Installed)));
             if index == 30 {
                 // Until the WAL records the installation, recovery would use the earlier snapshots.
                 assert_eq!(

@@ -8,7 +8,7 @@ use detcd_engine::time::Time;
 use std::collections::BTreeMap;
 
 /// The number of consecutive failures allowed without a lockout, to tolerate typos.
-const FREE_FAILURES: u32 = 3;
+const TOLERATED_FAILURES: u32 = 3;
 /// The duration of the first lockout.
 const FIRST_LOCKOUT_MS: u64 = 1_000;
 
@@ -22,7 +22,7 @@ pub(super) struct Lockout {
 
 #[derive(Debug)]
 struct Failures {
-    in_a_row: u32,
+    consecutive: u32,
     locked_until: Time,
 }
 
@@ -37,7 +37,7 @@ impl Lockout {
     }
 
     /// Records the result of a password check.
-    pub(super) fn tried(&mut self, now: Time, user: &str, is_right: bool) {
+    pub(super) fn record_attempt(&mut self, now: Time, user: &str, is_right: bool) {
         let longest_ms = self.longest_ms;
         self.by_user.retain(|name, failures| {
             now < failures.locked_until.plus_ms(longest_ms) && !(is_right && name == user)
@@ -46,9 +46,9 @@ impl Lockout {
             return;
         }
         let failures =
-            self.by_user.entry(user.to_owned()).or_insert(Failures { in_a_row: 0, locked_until: now });
-        failures.in_a_row = failures.in_a_row.saturating_add(1);
-        if let Some(further) = failures.in_a_row.checked_sub(FREE_FAILURES + 1) {
+            self.by_user.entry(user.to_owned()).or_insert(Failures { consecutive: 0, locked_until: now });
+        failures.consecutive = failures.consecutive.saturating_add(1);
+        if let Some(further) = failures.consecutive.checked_sub(TOLERATED_FAILURES + 1) {
             let lock_ms = FIRST_LOCKOUT_MS.saturating_mul(1 << further.min(32)).min(longest_ms);
             failures.locked_until = now.plus_ms(lock_ms);
         }
@@ -63,7 +63,7 @@ mod tests {
     fn locks(longest_ms: u64, count: usize) -> Vec<u64> {
         let (mut lockout, mut now_ms) = (Lockout::new(longest_ms), 0);
         let mut lock = || {
-            lockout.tried(Time::from_ms(now_ms), "alice", false);
+            lockout.record_attempt(Time::from_ms(now_ms), "alice", false);
             let began_ms = now_ms;
             while lockout.is_locked(Time::from_ms(now_ms), "alice") {
                 now_ms += 1;
@@ -85,12 +85,12 @@ mod tests {
         let at = Time::from_ms;
         for forgiven_at_ms in [5_000, 1_000] {
             let mut lockout = Lockout::new(4_000);
-            (0..4).for_each(|_| lockout.tried(at(0), "alice", false));
+            (0..4).for_each(|_| lockout.record_attempt(at(0), "alice", false));
             assert!(lockout.is_locked(at(999), "alice") && !lockout.is_locked(at(1_000), "alice"));
             if forgiven_at_ms == 1_000 {
-                lockout.tried(at(forgiven_at_ms), "alice", true);
+                lockout.record_attempt(at(forgiven_at_ms), "alice", true);
             }
-            (0..3).for_each(|_| lockout.tried(at(forgiven_at_ms), "alice", false));
+            (0..3).for_each(|_| lockout.record_attempt(at(forgiven_at_ms), "alice", false));
             assert!(!lockout.is_locked(at(forgiven_at_ms), "alice"), "the count was reset");
         }
     }
@@ -99,8 +99,8 @@ mod tests {
     fn lockout_is_capped_and_unaffected_by_other_users() {
         let at = Time::from_ms;
         let mut lockout = Lockout::new(4_000);
-        (0..100).for_each(|_| lockout.tried(at(0), "alice", false));
-        lockout.tried(at(0), "bob", true);
+        (0..100).for_each(|_| lockout.record_attempt(at(0), "alice", false));
+        lockout.record_attempt(at(0), "bob", true);
         assert!(lockout.is_locked(at(3_999), "alice") && !lockout.is_locked(at(4_000), "alice"));
     }
 }

@@ -137,7 +137,7 @@ impl Callers {
             return Err(RequestError::TooManyRequests);
         }
         let is_right = self.passwords.matches(password, hash);
-        lock(&self.lockout).tried(self.clock.now(), user, is_right);
+        lock(&self.lockout).record_attempt(self.clock.now(), user, is_right);
         if is_right { Ok(()) } else { Err(RequestError::AuthFailed) }
     }
 

@@ -48,7 +48,7 @@ struct Rest {
     /// The number of file bytes that are not yet in a message.
     left_bytes: u64,
     waiting: BytesMut,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl Backup {
@@ -60,7 +60,7 @@ impl Backup {
         let held = (member.metrics().views.hold(), member.store.open_backup());
         let state = member.state().await?;
         let (source, export) = (Source::new(&member.store, state.store().values()), Export::new(state));
-        let (left_bytes, export) = member.elsewhere_in_pieces(export, Export::measure).await?;
+        let (left_bytes, export) = member.run_steps_on_readers(export, Export::measure).await?;
         if let Some(damage) = export.damage() {
             tracing::error!(%damage, "backup failed; restart the member to rebuild its state from disk");
             return Err(RequestError::Corrupt);
@@ -74,7 +74,7 @@ impl Backup {
             sha256: Sha256::new(),
             left_bytes,
             waiting: BytesMut::new(),
-            is_over: false,
+            is_finished: false,
         };
         Ok(Backup { member, ready: Vec::new().into_iter(), rest: Some(rest) })
     }
@@ -98,9 +98,9 @@ impl Backup {
             }
             let (messages, rest) = self
                 .member
-                .elsewhere(move || {
+                .run_on_reader(move || {
                     let messages = rest.messages();
-                    (messages, Some(rest).filter(|rest| !rest.is_over))
+                    (messages, Some(rest).filter(|rest| !rest.is_finished))
                 })
                 .await?;
             (self.ready, self.rest) = (messages.into_iter(), rest);
@@ -127,7 +127,7 @@ impl Rest {
         if is_end {
             let checksum = std::mem::take(&mut self.sha256).finalize();
             messages.push(self.message(Bytes::copy_from_slice(&checksum), 0));
-            self.is_over = true;
+            self.is_finished = true;
         }
         messages
     }

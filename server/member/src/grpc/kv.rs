@@ -8,7 +8,7 @@ use crate::reads::{
     Items, MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
     Unloaded, is_small, revocable,
 };
-use crate::replies::Answer;
+use crate::replies::Completion;
 use crate::wire::error::status;
 use crate::wire::{EncodedTxn, kv, txn};
 use detcd_engine::request::{Call, RangeRequest, Reply};
@@ -48,10 +48,10 @@ impl Service {
         range: RangeRequest,
     ) -> Result<(T, Source), ReadError> {
         let member = self.handle_for(&metadata);
-        match member.ask_by(&metadata.proof, range.into_request(), metadata.require_leader).await {
-            Answer::Read(read) => member.evaluator().range(read, self.headers).await,
-            Answer::Done(Err(error)) => Err(error.into()),
-            Answer::Done(Ok(_)) | Answer::Unloaded(_) => {
+        match member.submit_as(&metadata.proof, range.into_request(), metadata.require_leader).await {
+            Completion::Read(read) => member.evaluator().range(read, self.headers).await,
+            Completion::Done(Err(error)) => Err(error.into()),
+            Completion::Done(Ok(_)) | Completion::Unloaded(_) => {
                 unreachable!("the engine answers a Range with a view or an error")
             }
         }
@@ -115,7 +115,7 @@ impl Service {
     ) -> Result<Outgoing<M>, ReadError> {
         let member = self.handle_for(&metadata);
         let reply =
-            match member.answer_by(&metadata.proof, call.into_request(), metadata.require_leader).await? {
+            match member.dispatch_as(&metadata.proof, call.into_request(), metadata.require_leader).await? {
                 Ok(reply) => reply,
                 Err(read) => {
                     let response = Box::pin(member.evaluator().txn(read, self.headers)).await?;
@@ -138,7 +138,7 @@ impl Service {
         Unloaded { item, source }: Unloaded<Reply>,
     ) -> Result<StreamedResponse, ReadError> {
         let header = self.header(item.revision, item.term);
-        let measured = self.member.elsewhere(move || StreamedResponse::of_reply(header, item.response)).await;
+        let measured = self.member.run_on_reader(move || StreamedResponse::of_reply(header, item.response)).await;
         let mut response = measured.map_err(|error| source.reported(error.into()))?;
         response.load_from(source).await?;
         Ok(response)
@@ -153,7 +153,7 @@ async fn next_chunk(
     mut chunks: RangeChunks,
 ) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), ReadError> {
     let (mut chunk, chunks) = match chunks.looks_at_keys() {
-        true => member.elsewhere(move || (chunks.next_chunk(), chunks)).await?,
+        true => member.run_on_reader(move || (chunks.next_chunk(), chunks)).await?,
         false => (chunks.next_chunk(), chunks),
     };
     if let Some(response) = chunk.as_mut().and_then(|chunk| chunk.range_response.as_mut()) {

@@ -5,7 +5,7 @@ use super::backup::Backup;
 use crate::clock::Stopwatch;
 use crate::handle::Origin;
 use crate::pb;
-use crate::readers::LOOKS_AT_ONCE;
+use crate::readers::KEYS_PER_STEP;
 use crate::reads::{Items, revocable};
 use crate::wire::error::status;
 use crate::wire::maintenance;
@@ -24,8 +24,8 @@ const DEGRADED: &str = "degraded: writes depend on the witness";
 impl Service {
     async fn hash_of(&self, view: View, revision: i64) -> Result<KvHash, RequestError> {
         let (began, _held) = (Stopwatch::start(), self.member.metrics().views.hold());
-        let hash = self.member.elsewhere(move || HashKv::begin(&view, revision)).await??;
-        let (hash, _) = self.member.elsewhere_in_pieces(hash, |hash| hash.go_on(LOOKS_AT_ONCE)).await?;
+        let hash = self.member.run_on_reader(move || HashKv::begin(&view, revision)).await??;
+        let (hash, _) = self.member.run_steps_on_readers(hash, |hash| hash.go_on(KEYS_PER_STEP)).await?;
         self.member.metrics().requests.hashed(began.elapsed());
         Ok(hash)
     }
@@ -42,7 +42,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let Some(asked) = maintenance::alarm_request(request).map_err(status)? else {
             // No alarm can match the request, so it bypasses the engine.
             if is_read {
-                self.somebody(metadata).await?
+                self.any_user(metadata).await?
             } else {
                 self.administrator(metadata).await?
             }
@@ -67,7 +67,7 @@ impl pb::maintenance_server::Maintenance for Service {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let metadata = self.call_metadata_without_data(request.metadata())?;
-        self.somebody(metadata).await?;
+        self.any_user(metadata).await?;
         let mut now = self.member.status();
         self.member.add_disk_alarm(&mut now.alarms);
         let header = self.header(now.revision, now.term);
@@ -99,7 +99,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let header = self.header(state.store().revision(), self.member.status().term);
         let (began, _held) = (Stopwatch::start(), self.member.metrics().views.hold());
         let hashed =
-            self.member.elsewhere_in_pieces(FileHash::begin(state), |hash| hash.go_on(LOOKS_AT_ONCE));
+            self.member.run_steps_on_readers(FileHash::begin(state), |hash| hash.go_on(KEYS_PER_STEP));
         let (hash, _) = hashed.await.map_err(status)?;
         self.member.metrics().requests.hashed_all(began.elapsed());
         Ok(Response::new(pb::HashResponse { header, hash }))

@@ -163,7 +163,7 @@ impl Service {
     /// Executes a unary request whose metadata and message have been validated.
     async fn call<C: Call>(&self, metadata: CallMetadata, call: C) -> Result<Reply<C::Response>, Status> {
         let member = self.handle_for(&metadata);
-        let reply = member.request_by(&metadata.proof, call.into_request(), metadata.require_leader).await;
+        let reply = member.request_as(&metadata.proof, call.into_request(), metadata.require_leader).await;
         Ok(reply?.to::<C>())
     }
 
@@ -177,7 +177,7 @@ impl Service {
     }
 
     /// Like `administrator`, but accepts any authenticated user.
-    async fn somebody(&self, metadata: CallMetadata) -> Result<(), Status> {
+    async fn any_user(&self, metadata: CallMetadata) -> Result<(), Status> {
         if !self.member.status().auth_enabled {
             return Ok(());
         }

@@ -143,7 +143,7 @@ impl Service {
             };
             (response, after)
         };
-        self.member.elsewhere(sample).await.map_err(status)
+        self.member.run_on_reader(sample).await.map_err(status)
     }
 }
 
@@ -201,7 +201,7 @@ impl Operations for Service {
     ) -> Result<Response<RevisionAtResponse>, Status> {
         // Looked up first, because the age refers to the arrival of the request.
         let revision = self.revision_of_age(request.get_ref().age_ms);
-        self.somebody(self.call_metadata_allowing_learner(request.metadata())?).await?;
+        self.any_user(self.call_metadata_allowing_learner(request.metadata())?).await?;
         Ok(Response::new(RevisionAtResponse { revision: revision? }))
     }
 
@@ -211,7 +211,7 @@ impl Operations for Service {
         check_bounds("limit", request.limit, LIMITS)?;
         let (view, _held) =
             (self.member.state().await.map_err(status)?.store().clone(), self.member.metrics().views.hold());
-        let scanned = self.member.elsewhere_in_pieces(UsageScan::new(view, request), UsageScan::step).await;
+        let scanned = self.member.run_steps_on_readers(UsageScan::new(view, request), UsageScan::step).await;
         Ok(Response::new(scanned.map_err(status)?.0))
     }
 
@@ -239,7 +239,7 @@ impl Operations for Service {
             (self.member.state().await.map_err(status)?.store().clone(), self.member.metrics().views.hold());
         let scan = HistoryScan::new(view.clone(), range, revisions, limit as usize + 1);
         let (mut records, _) =
-            self.member.elsewhere_in_pieces(scan, HistoryScan::step).await.map_err(status)?;
+            self.member.run_steps_on_readers(scan, HistoryScan::step).await.map_err(status)?;
         let mut size_bytes = 0;
         let fitting = records.iter().take(limit as usize).take_while(|record| {
             let fits = size_bytes < HISTORY_BYTES_MAX;

@@ -47,7 +47,7 @@ impl Service {
         let call = self.read_metadata(metadata, true)?;
         // The token is looked up for each watcher, so wait until this member has applied the login.
         let member = self.handle_for(&call).on_behalf_of(call.proof);
-        member.heard_of_caller().await;
+        member.wait_for_own_token().await;
         let member = member.open_watch(call.require_leader);
         let client = (address.clone(), self.user_name(metadata).unwrap_or_default());
         let open = Box::new(OpenStream {

@@ -2,7 +2,7 @@
 
 use super::{MemberHandle, Origin, RequestCall};
 use crate::callers::Proof;
-use crate::replies::Answer;
+use crate::replies::Completion;
 use detcd_engine::engine::Status;
 use detcd_engine::request::{Caller, Request, RequestError};
 use tokio::sync::oneshot;
@@ -29,7 +29,7 @@ impl MemberHandle {
     }
 
     /// Waits until this member has applied the entry that issued this handle's token, like `wait_for_token`.
-    pub(crate) async fn heard_of_caller(&self) {
+    pub(crate) async fn wait_for_own_token(&self) {
         self.wait_for_token(&self.proof).await;
     }
 
@@ -52,7 +52,7 @@ impl MemberHandle {
             // read is from another history, such as the cluster before a restore, and its client must log in
             // again.
             match read.as_mut().map(oneshot::Receiver::try_recv) {
-                Some(Ok(Answer::Done(Ok(_)))) => return,
+                Some(Ok(Completion::Done(Ok(_)))) => return,
                 Some(Err(TryRecvError::Empty)) => {}
                 _ if self.clock.now() >= began.plus_ms(TOKEN_READ_AFTER_MS) => read = self.begin_read(),
                 _ => {}
@@ -63,7 +63,7 @@ impl MemberHandle {
     }
 
     /// Sends a linearizable read, unless the queue is full.
-    fn begin_read(&self) -> Option<oneshot::Receiver<Answer>> {
+    fn begin_read(&self) -> Option<oneshot::Receiver<Completion>> {
         let ((client, answer), request) = (oneshot::channel(), Request::MemberList { linearizable: true });
         let call = RequestCall {
             request,

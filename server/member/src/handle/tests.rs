@@ -2,7 +2,7 @@
 
 use super::authentication::{TOKEN_POLL_MS_MAX, TOKEN_WAIT_MS};
 use super::*;
-use crate::clock::tests::{Hasty, in_time};
+use crate::clock::tests::{FastClock, in_time};
 use crate::encoded_events::EncodedEvents;
 use crate::readers::OnTheSpot;
 use crate::reads::{Events, QueuedEvents};
@@ -19,7 +19,7 @@ struct MainLoop {
     requests: mpsc::Receiver<RequestCall>,
     watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
     status: watch::Sender<Status>,
-    clock: Hasty,
+    clock: FastClock,
     _queries: mpsc::Receiver<Query>,
 }
 
@@ -28,7 +28,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
     let (watches, watched) = mpsc::unbounded_channel();
     let (queries, _queries) = mpsc::channel(1);
     let (told, status) = watch::channel(status);
-    let (clock, readers) = (Hasty::default(), Arc::new(OnTheSpot));
+    let (clock, readers) = (FastClock::default(), Arc::new(OnTheSpot));
     let handle = MemberHandle {
         addresses: Arc::new(Addresses::new(MemberId(1), &[Member::new(MemberId(2), Vec::new(), false)])),
         diagnostics: Arc::default(),
@@ -66,7 +66,7 @@ async fn only_cancelled_request_sets_abandoned_flag() {
     let answers = async {
         let call = main_loop.requests.recv().await.expect("a request");
         let reply = Reply { revision: 5, term: 2, response: Response::LeaseLeases(Vec::new()) };
-        call.client.send(Answer::Done(Ok(reply))).expect("the client is waiting");
+        call.client.send(Completion::Done(Ok(reply))).expect("the client is waiting");
     };
     let (answer, ()) = tokio::join!(member.request(range(), true), answers);
     assert_eq!(answer.map(|reply| reply.revision), Ok(5));
@@ -152,7 +152,7 @@ async fn token_from_other_history_is_rejected_after_one_read() {
         for reply in [Err(RequestError::NoLeader), Ok(listed)] {
             let call = main_loop.requests.recv().await.expect("a read");
             assert_eq!(call.request, Request::MemberList { linearizable: true });
-            assert!(call.client.send(Answer::Done(reply)).is_ok());
+            assert!(call.client.send(Completion::Done(reply)).is_ok());
         }
     };
     let (caller, ()) = tokio::join!(client.caller(&client.proof), in_time(engine));

@@ -168,7 +168,7 @@ impl WatchStream {
     fn taken(&mut self, response: &WatchResponse<QueuedEvents>, bytes: usize) {
         if let WatchResponse::Rejected { reason, .. } = response
             && let Some(audit) = self.callers.audit()
-            && audit::is_watch_about_rights(reason)
+            && audit::is_watch_auth_error(reason)
         {
             let asker = self.callers.caller(&self.proof, &self.status.borrow());
             audit.refused(asker.as_ref().map_or("", audit::name), reason);

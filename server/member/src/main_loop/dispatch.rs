@@ -9,9 +9,9 @@ use super::watch_output::{NewRevisions, WatchOutput};
 use crate::background::log_task::LogJob;
 use crate::failure::MemberError;
 use crate::handle::QueuedResponse;
-use crate::query::Fate;
+use crate::query::InstallOutcome;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
-use crate::replies::Answer;
+use crate::replies::Completion;
 use crate::storage::markers::Marker;
 use crate::wake_relay;
 use detcd_engine::cluster::start::Defect;
@@ -27,33 +27,33 @@ use std::sync::atomic::Ordering;
 impl MainLoop {
     pub(super) fn dispatch(&mut self, mut output: Output) {
         let (now, status) = (self.clock.now(), self.engine.status());
-        if let Some(observer) = &self.outlets.observer {
+        if let Some(observer) = &self.sinks.observer {
             observer.turn(now, &output.effects, &status);
         }
-        self.outlets.logs.note(now, &output, &status, &self.outlets.metrics);
+        self.sinks.logs.note(now, &output, &status, &self.sinks.metrics);
         // This must precede the status, because a client that waits for its token looks it up as soon as the
         // status shows the entry.
-        self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
+        self.sinks.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // This must precede the replies, so that a client that has its reply cannot read an older status.
         self.publish_health(output.health);
         self.record_evidence(&output);
         self.publish_gate();
         self.publish(status, output.is_on_standby);
-        self.outlets.publisher.set(self.engine.read_state());
+        self.sinks.publisher.set(self.engine.read_state());
         // This must precede the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);
         if let Some(garbage) = output.garbage {
-            self.outlets.readers.run(Box::new(move || drop(garbage)));
+            self.sinks.readers.run(Box::new(move || drop(garbage)));
         }
     }
 
     fn publish(&self, status: Status, is_on_standby: bool) {
         // I30: a client that waits for this status reads next, on another thread.
-        assert!(!self.outlets.publisher.is_behind(status.applied), "the status is ahead of the read state");
-        self.outlets.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
-        self.outlets.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
-        self.outlets.status.send_replace(status);
+        assert!(!self.sinks.publisher.is_behind(status.applied), "the status is ahead of the read state");
+        self.sinks.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
+        self.sinks.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
+        self.sinks.status.send_replace(status);
     }
 
     fn publish_gate(&mut self) {
@@ -62,20 +62,20 @@ impl MainLoop {
         if gate == before {
             return;
         }
-        self.outlets.flags.take_over.set_gate(gate);
+        self.sinks.flags.take_over.set_gate(gate);
         let (before, gate) = (before.unwrap_or_default(), gate.unwrap_or_default());
         if gate.phase != before.phase {
-            self.outlets.metrics.cutover_phase.set(gate.phase as i64);
+            self.sinks.metrics.cutover_phase.set(gate.phase as i64);
             tracing::info!(phase = ?gate.phase, attempt = gate.attempt, "the cutover phase has changed");
         }
         if before.attempt == 0 && gate.attempt > 0 {
-            self.outlets.background.record_gate();
+            self.sinks.background.record_gate();
         }
     }
 
     fn publish_health(&mut self, health: Health) {
-        let before = std::mem::replace(&mut *self.outlets.flags.health(), health);
-        self.outlets.metrics.tasks.set_health(&health);
+        let before = std::mem::replace(&mut *self.sinks.flags.health(), health);
+        self.sinks.metrics.tasks.set_health(&health);
         if health.has_conflict && !before.has_conflict {
             tracing::error!(
                 "the cluster has two histories, so this member serves no requests; see docs/disaster-recovery.md#two-histories"
@@ -87,7 +87,7 @@ impl MainLoop {
         let before = Marker::of(std::mem::replace(&mut self.evidence, output.evidence));
         let changes =
             Vec::from_iter(Marker::of(output.evidence).into_iter().filter(|now| !before.contains(now)));
-        let (background, diverged) = (&mut self.outlets.background, output.effects.diverged);
+        let (background, diverged) = (&mut self.sinks.background, output.effects.diverged);
         if !changes.is_empty() || diverged.is_some() {
             background.record(changes, diverged.map(Into::into));
         }
@@ -98,13 +98,13 @@ impl MainLoop {
     }
 
     fn start_job(&mut self, job: Job) {
-        let outlets = &mut self.outlets;
+        let sinks = &mut self.sinks;
         match job {
-            Job::Load(missing) => outlets.background.provide(missing),
-            Job::Compare(id, evaluation) => outlets.background.compare(id, evaluation),
-            Job::ReadLog(read) => outlets.background.read_log(outlets.wal.clone(), read),
-            Job::Retain(retention) => drop(outlets.log.send(LogJob::Retain(retention))),
-            Job::Collect(unused) => outlets.background.collect(unused),
+            Job::Load(missing) => sinks.background.provide(missing),
+            Job::Compare(id, evaluation) => sinks.background.compare(id, evaluation),
+            Job::ReadLog(read) => sinks.background.read_log(sinks.wal.clone(), read),
+            Job::Retain(retention) => drop(sinks.log.send(LogJob::Retain(retention))),
+            Job::Collect(unused) => sinks.background.collect(unused),
         }
     }
 
@@ -135,42 +135,42 @@ impl MainLoop {
         // I18: the log task must rename a snapshot's file before it writes the record in `persist`.
         self.settle_snapshots(received);
         if let Some(persist) = persist {
-            drop(self.outlets.log.send(LogJob::Persist(persist)));
+            drop(self.sinks.log.send(LogJob::Persist(persist)));
         }
-        send.into_iter().for_each(|message| self.outlets.transport.send(message));
+        send.into_iter().for_each(|message| self.sinks.transport.send(message));
         // This must follow the messages, because the last one may notify a member of its removal.
         if let Some(members) = members {
-            self.outlets.addresses.set_members(&members);
-            self.outlets.transport.set_members(&members);
+            self.sinks.addresses.set_members(&members);
+            self.sinks.transport.set_members(&members);
         }
         self.assert_published();
         // Two batches, so that replies do not wait for thousands of watchers.
         wake_relay::batch(|| {
             replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
-            reads.into_iter().for_each(|read| self.replies.answer(read.id, Answer::Read(Box::new(read))));
+            reads.into_iter().for_each(|read| self.replies.answer(read.id, Completion::Read(Box::new(read))));
         });
         wake_relay::batch(|| self.send_to_watchers(watch));
         if let Some(checkpoint) = checkpoint {
-            self.outlets.background.write_checkpoint(checkpoint, cleanup);
+            self.sinks.background.write_checkpoint(checkpoint, cleanup);
         }
         for snapshot in send_snapshots {
-            self.outlets.background.send_snapshot(snapshot, self.outlets.wal.pending.clone());
+            self.sinks.background.send_snapshot(snapshot, self.sinks.wal.pending.clone());
         }
         if let Some(lost) = log_lost {
-            self.outlets
+            self.sinks
                 .background
                 .record(vec![(Marker::Defect(Defect::LostEntries), true)], Some(lost.into()));
         }
         let removed = is_removed.then_some(MemberError::Removed);
         let failures = [too_new.map(Into::into), removed];
-        failures.into_iter().flatten().for_each(|failure| drop(self.outlets.failed.send(failure)));
+        failures.into_iter().flatten().for_each(|failure| drop(self.sinks.failed.send(failure)));
         for step in compactions {
             if let CompactionStep::Begun { revision, before } = step {
-                self.outlets.compaction_hashes.remember(revision, before);
+                self.sinks.compaction_hashes.remember(revision, before);
             }
         }
         if transfer_finished {
-            self.outlets.may_stop.send_replace(true);
+            self.sinks.may_stop.send_replace(true);
         }
         self.set_wake_at(wake_at);
     }
@@ -179,17 +179,17 @@ impl MainLoop {
     /// atomic, so only this assertion can detect a violation.
     fn assert_published(&self) {
         let applied = self.engine.state().applied().0;
-        assert!(!self.outlets.publisher.is_behind(applied), "responses leave ahead of the read state");
-        assert!(self.outlets.status.borrow().applied == applied, "responses leave ahead of the status");
+        assert!(!self.sinks.publisher.is_behind(applied), "responses leave ahead of the read state");
+        assert!(self.sinks.status.borrow().applied == applied, "responses leave ahead of the status");
     }
 
     fn settle_snapshots(&mut self, verdicts: Vec<SnapshotVerdict>) {
         assert_eq!(verdicts.len(), self.offered.len(), "each offered snapshot has one verdict");
         for (verdict, snapshot) in verdicts.into_iter().zip(self.offered.drain(..)) {
             match verdict {
-                SnapshotVerdict::Installed => drop(self.outlets.log.send(LogJob::NameSnapshot(snapshot))),
-                SnapshotVerdict::NotNeeded => drop(snapshot.receiver.send(Fate::NotNeeded(snapshot.file))),
-                SnapshotVerdict::Refused => drop(snapshot.receiver.send(Fate::Refused(snapshot.file))),
+                SnapshotVerdict::Installed => drop(self.sinks.log.send(LogJob::NameSnapshot(snapshot))),
+                SnapshotVerdict::NotNeeded => drop(snapshot.receiver.send(InstallOutcome::NotNeeded(snapshot.file))),
+                SnapshotVerdict::Refused => drop(snapshot.receiver.send(InstallOutcome::Refused(snapshot.file))),
             }
         }
     }
@@ -197,12 +197,12 @@ impl MainLoop {
     /// Sends a reply to a client. The client's task loads any returned values that are not in memory.
     fn reply(&mut self, id: RequestId, reply: Result<Reply, RequestError>) {
         let values = self.engine.state().values();
-        let answer = match reply.map(|reply| MaybeLoaded::of_reply(reply, &self.outlets.store, values)) {
-            Err(error) => Answer::Done(Err(error)),
-            Ok(MaybeLoaded::Loaded(reply)) => Answer::Done(Ok(reply)),
+        let answer = match reply.map(|reply| MaybeLoaded::of_reply(reply, &self.sinks.store, values)) {
+            Err(error) => Completion::Done(Err(error)),
+            Ok(MaybeLoaded::Loaded(reply)) => Completion::Done(Ok(reply)),
             Ok(MaybeLoaded::Unloaded(mut unloaded)) => {
                 unloaded.source = unloaded.source.after_write(true);
-                Answer::Unloaded(unloaded)
+                Completion::Unloaded(unloaded)
             }
         };
         self.replies.answer(id, answer);
@@ -214,7 +214,7 @@ impl MainLoop {
             std::mem::replace(&mut self.dispatched_revision, self.engine.state().store().revision());
         let mut new_revisions = NewRevisions::after(earlier, &batches);
         let (share_bytes, mut users) =
-            (self.outlets.store.share_bytes(self.streams.len()), vec![0; batches.len()]);
+            (self.sinks.store.share_bytes(self.streams.len()), vec![0; batches.len()]);
         for (_, response) in &responses {
             if let WatchResponse::Events { events, .. } = response {
                 users[events.batch] += 1;
@@ -231,24 +231,24 @@ impl MainLoop {
             .iter_mut()
             .map(|(_, response)| (size_bytes(response), new_revisions.separate(response)))
             .collect();
-        let (outlets, values, batches) =
-            (&self.outlets, self.engine.state().values(), batches.into_iter().zip(are_large));
+        let (sinks, values, batches) =
+            (&self.sinks, self.engine.state().values(), batches.into_iter().zip(are_large));
         let mut output = WatchOutput::new(
             batches,
             responses.len(),
-            outlets.encode_events,
-            &outlets.store,
+            sinks.encode_events,
+            &sinks.store,
             values,
-            &outlets.readers,
+            &sinks.readers,
         );
         for ((stream, response), (size_bytes, revisions)) in responses.into_iter().zip(details) {
             // The `Close` of a dropped stream is already queued.
             let Some(responses) = self.streams.get(&stream) else { continue };
             let response = response.map_events(|events| output.events(events));
             let events = event_count(&response);
-            outlets.metrics.requests.events_wait(events);
+            sinks.metrics.requests.events_queued(events);
             if responses.send(Box::new(QueuedResponse { response, size_bytes, revisions })).is_err() {
-                outlets.metrics.requests.events_taken(events, false);
+                sinks.metrics.requests.events_taken(events, false);
             }
         }
     }

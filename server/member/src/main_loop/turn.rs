@@ -120,7 +120,7 @@ fn fill<T>(into: &mut Vec<T>, mut next: impl FnMut() -> Option<T>) {
 mod tests {
     use super::*;
     use crate::clock::RealClock;
-    use crate::clock::tests::{Hasty, in_time};
+    use crate::clock::tests::{FastClock, in_time};
     use crate::handle::Origin;
     use detcd_engine::input::Input;
     use detcd_engine::request::{Caller, Request};
@@ -169,7 +169,7 @@ mod tests {
 
     #[tokio::test]
     async fn turn_takes_queued_inputs_up_to_limit() {
-        let ((mut inboxes, outside), clock) = (inboxes(), Hasty::default());
+        let ((mut inboxes, outside), clock) = (inboxes(), FastClock::default());
         let mut turn = Turn::default();
         outside.send(1, 20, 300);
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
@@ -193,13 +193,13 @@ mod tests {
                 .send((StreamId(1), WatchCall::Close { watchers: 600 }))
                 .expect("the receiver is open");
         }
-        assert!(inboxes.wait(&mut turn, &Hasty::default(), LATER).await);
+        assert!(inboxes.wait(&mut turn, &FastClock::default(), LATER).await);
         assert_eq!(turn.watches.len(), 2);
     }
 
     #[tokio::test]
     async fn idle_turn_starts_at_wake_time() {
-        let ((mut inboxes, _outside), clock) = (inboxes(), Hasty::default());
+        let ((mut inboxes, _outside), clock) = (inboxes(), FastClock::default());
         let mut turn = Turn::default();
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!((turn.len(), clock.now()), (0, LATER));
@@ -224,7 +224,7 @@ mod tests {
             } else {
                 drop(stop);
             }
-            assert!(!inboxes.wait(&mut Turn::default(), &Hasty::default(), LATER).await);
+            assert!(!inboxes.wait(&mut Turn::default(), &FastClock::default(), LATER).await);
         }
     }
 }

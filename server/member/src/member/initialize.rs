@@ -35,7 +35,7 @@ pub(super) struct Opening {
     /// Whether the other members are lost, and this one continues as a single-member cluster.
     pub(super) is_survivor: bool,
     /// Whether the survivor begins a replacement of each lost member.
-    pub(super) keeps_places: bool,
+    pub(super) reserves_slots: bool,
     /// Whether to open the directory even if its member was removed.
     pub(super) ignores_removal: bool,
     /// As in `Options`.
@@ -61,7 +61,7 @@ impl Opening {
             wal_segment_bytes,
             first: None,
             is_survivor: false,
-            keeps_places: false,
+            reserves_slots: false,
             ignores_removal: false,
             may_restart: false,
             limits,

@@ -209,7 +209,7 @@ pub(super) fn take_over_quorum<'a>(
     deps: &'a Deps,
 ) -> LocalBoxFuture<'a, Result<(), StartError>> {
     Box::pin(async move {
-        let opening = Opening { is_survivor: true, keeps_places: true, ..opening(target) };
+        let opening = Opening { is_survivor: true, reserves_slots: true, ..opening(target) };
         open(&opening, deps, 0).await?.data_dir.release().await;
         Ok(())
     })

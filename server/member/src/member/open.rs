@@ -241,18 +241,18 @@ async fn read_once(
     on_corruption: OnCorruption,
 ) -> Result<Option<ReadFiles>, StartError> {
     let Refetch { store, snap, wal: wal_config, peers, release, .. } = *files;
-    let Whole {
+    let IntactSnapshot {
         name,
         meta: snapshot,
         state,
         is_converted,
         opened: Opened { wal, replay },
         damaged,
-        mut newest_damage,
-    } = newest_whole(files, opening, log_bytes_max, on_corruption).await?;
+        mut newest_error,
+    } = newest_intact(files, opening, log_bytes_max, on_corruption).await?;
     let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
     let runs = state.values().run_numbers().count();
-    let mut rejected = |error| match (error, newest_damage.take()) {
+    let mut rejected = |error| match (error, newest_error.take()) {
         // After a downgrade this release can read only the newest snapshot, so report that snapshot's
         // corruption.
         (StateReplayError::TooNew(_), Some(damage)) => {
@@ -401,7 +401,7 @@ fn replay_error(error: StateReplayError, dir: &Path, log: PathBuf, snapshot: Pat
 }
 
 /// An intact snapshot to start from, and the WAL after it.
-struct Whole {
+struct IntactSnapshot {
     name: SnapshotName,
     meta: SnapshotMeta,
     state: State,
@@ -411,16 +411,16 @@ struct Whole {
     opened: Opened,
     /// Newer snapshots that match the WAL but are corrupt, newest first.
     damaged: Vec<SnapshotName>,
-    newest_damage: Option<ReadError>,
+    newest_error: Option<ReadError>,
 }
 
 /// Reads the newest intact snapshot that matches the WAL (I17), and opens the WAL after it.
-async fn newest_whole(
+async fn newest_intact(
     files: &Refetch<'_>,
     opening: &Opening,
     log_bytes_max: usize,
     on_corruption: OnCorruption,
-) -> Result<Whole, StartError> {
+) -> Result<IntactSnapshot, StartError> {
     let Refetch { disk, store, snap, wal: wal_config, .. } = *files;
     let mut names = snapshot_file::list(&**disk, snap).await?;
     let obsolete = obsolete_index(&names);
@@ -439,7 +439,7 @@ async fn newest_whole(
         names.drain(..names.len().saturating_sub(1));
     }
     let mut damaged = Vec::new();
-    let mut newest_damage = None;
+    let mut newest_error = None;
     while let Some(name) = names.pop() {
         let path = name.path(snap);
         match store.read_state(&path, on_corruption).await.map_err(|error| ReadError::of(error, &path)) {
@@ -448,15 +448,15 @@ async fn newest_whole(
                     // Reopen the WAL to include the entries after this older snapshot.
                     opened = open_after(name.index).await?;
                 }
-                return Ok(Whole { name, meta, state, is_converted, opened, damaged, newest_damage });
+                return Ok(IntactSnapshot { name, meta, state, is_converted, opened, damaged, newest_error });
             }
             Err(damage @ ReadError::Damaged { .. }) => {
                 damaged.push(name);
-                newest_damage.get_or_insert(damage);
+                newest_error.get_or_insert(damage);
             }
             Err(ReadError::Disk(failure)) => return Err(failure.into()),
         }
     }
     let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: "the snapshot" };
-    Err(newest_damage.map_or(missing.into(), StartError::Snapshot))
+    Err(newest_error.map_or(missing.into(), StartError::Snapshot))
 }

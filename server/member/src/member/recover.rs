@@ -144,7 +144,7 @@ impl<'a> Recovery<'a> {
         Box::pin(async move {
             let peers = self.survey(self.other_urls()).await;
             self.print_peers(&peers);
-            Ok(self.accept(decide::beside(&peers))?)
+            Ok(self.accept(decide::running_peer_risk(&peers))?)
         })
     }
 

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 /// The timeouts for finding a source and for each piece of its state, in election timeouts.
 const SEARCH_TIMEOUTS: u64 = 15;
-const PIECE_TIMEOUTS: u64 = 60;
+const CHUNK_TIMEOUTS: u64 = 60;
 const RETRY_MS: u64 = 500;
 const PROGRESS_INTERVAL_MS: u64 = 5000;
 
@@ -45,7 +45,7 @@ pub(super) enum RefetchError {
     #[error(
         "no other member is known; if only the WAL is corrupt, `detcd util salvage` continues without its lost part"
     )]
-    Alone,
+    NoPeers,
     #[error(
         "{0}; start this member again while the other members are running, or replace it; if they have no quorum without it, \
          run `detcd recover quorum` on an intact member; if most members cannot start, run `detcd util salvage --force-new-cluster` on the one that loses least"
@@ -97,7 +97,7 @@ impl Refetch<'_> {
         }
         let clock = &self.peers.clock;
         if members.is_empty() {
-            return Err(RefetchError::Alone);
+            return Err(RefetchError::NoPeers);
         }
         let deadline = clock.now().plus_ms(self.peers.timeouts_ms(SEARCH_TIMEOUTS));
         let mut log_at = clock.now();
@@ -208,7 +208,7 @@ impl Refetch<'_> {
             corrupt => failed(&corrupt),
         };
         let mut pieces = self.peers.fetch(source, Wanted::State(WantedState { whole_log }));
-        let (clock, timeout_ms) = (&self.peers.clock, self.peers.timeouts_ms(PIECE_TIMEOUTS));
+        let (clock, timeout_ms) = (&self.peers.clock, self.peers.timeouts_ms(CHUNK_TIMEOUTS));
         let (mut import, mut received_bytes, mut log_at) = (self.store.import(), 0, clock.now());
         let mut history = None;
         while let Some(response) =

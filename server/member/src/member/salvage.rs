@@ -350,7 +350,7 @@ impl Salvage {
             let records = missing.pending();
             self.read(&values, records).await?;
             for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
-                *stub = self.stand_in(stub, entry);
+                *stub = self.substitute(stub, entry);
             }
             self.state.provide(missing.finish());
         }
@@ -360,7 +360,7 @@ impl Salvage {
 
     /// Returns the record that an entry reads in place of a lost value: the original if a compare contains
     /// it, or else filler.
-    fn stand_in(&mut self, stub: &RecordRef, entry: &LogEntry) -> RecordRef {
+    fn substitute(&mut self, stub: &RecordRef, entry: &LogEntry) -> RecordRef {
         let (uses, filler) =
             (uses_by_entry(entry, stub.key()), Bytes::from(vec![FILLER; stub.value_bytes()]));
         let operands = || {

@@ -6,16 +6,16 @@ use super::start_error::StartError;
 use super::{Deps, Member};
 use crate::admission::Admission;
 use crate::background::Background;
-use crate::background::log_task::{LogTask, Room};
+use crate::background::log_task::{LogTask, DiskSpace};
 use crate::callers::Proof;
 use crate::compaction_hashes::CompactionHashes;
 use crate::handle::{Flags, MemberHandle, Origin};
 use crate::logging::Logs;
-use crate::main_loop::{Inboxes, MainLoop, Outlets};
+use crate::main_loop::{Inboxes, MainLoop, Sinks};
 use crate::peer::duplicate::Identity;
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
 use crate::peer::snapshot::restarts::Restarts;
-use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
+use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_CHUNK_BYTES_MAX};
 use crate::published::Publisher;
 use crate::repair::Repairer;
 use crate::replies::Replies;
@@ -30,13 +30,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 /// The capacities of the main loop's bounded queues.
-const REQUESTS_WAITING: usize = 4096;
-const PEER_MESSAGES_WAITING: usize = 4096;
-const QUERIES_WAITING: usize = 64;
+const REQUEST_QUEUE_CAPACITY: usize = 4096;
+const PEER_QUEUE_CAPACITY: usize = 4096;
+const QUERY_QUEUE_CAPACITY: usize = 64;
 /// The size limit for a received snapshot is this multiple of the quota, but at least the lower bound below.
 /// Peers may have larger quotas.
 const SNAPSHOT_QUOTAS_MAX: u64 = 2;
-const SNAPSHOT_BYTES_MAX_MIN: u64 = 8 * 1024 * 1024 * 1024;
+const SNAPSHOT_LIMIT_BYTES_MIN: u64 = 8 * 1024 * 1024 * 1024;
 
 /// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages
 /// stay resident.
@@ -85,7 +85,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     setup.evidence = evidence;
     setup.numbers_offset = seed % Setup::NUMBERS_OFFSET_END;
     metrics.storage.index_limit_bytes.set(i64::try_from(setup.limits.index_bytes).unwrap_or(i64::MAX));
-    store.fit_around(&recovered.state);
+    store.resize_for(&recovered.state);
     let mut engine = Engine::start(config, recovered, replayed, setup, seed, clock.now());
     // This applies the committed entries of the WAL, which may change the membership.
     let first_output = Box::new(engine.poll());
@@ -94,10 +94,10 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     let addresses = Arc::new(Addresses::new(me, &members));
 
     let (events, event_queue) = mpsc::unbounded_channel();
-    let (peer_messages, peer_queue) = mpsc::channel(PEER_MESSAGES_WAITING);
+    let (peer_messages, peer_queue) = mpsc::channel(PEER_QUEUE_CAPACITY);
     let (watches, watch_queue) = mpsc::unbounded_channel();
-    let (requests, request_queue) = mpsc::channel(REQUESTS_WAITING);
-    let (queries, query_queue) = mpsc::channel(QUERIES_WAITING);
+    let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let (queries, query_queue) = mpsc::channel(QUERY_QUEUE_CAPACITY);
     let (stop, stopped) = oneshot::channel();
     let inboxes = Inboxes {
         events: event_queue,
@@ -149,7 +149,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     handle.diagnostics.peers.get_or_init(|| Arc::<Repairer>::downgrade(&repairer));
     repairer.damage_changed();
     if store.damage.has_corrupt_run.load(Ordering::Relaxed) {
-        metrics.tasks.found_damaged(1);
+        metrics.tasks.count_damaged(1);
         handle.report(StorageEvent::IndexCorrupt);
     }
 
@@ -174,7 +174,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         addresses: Arc::clone(&addresses),
         messages: peer_messages,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
-        waiting_piece_bytes: Arc::new(Semaphore::new(WAITING_PIECES_BYTES_MAX)),
+        waiting_chunk_bytes: Arc::new(Semaphore::new(WAITING_CHUNK_BYTES_MAX)),
         events: events.clone(),
         queries: queries.clone(),
         clock: Arc::clone(&clock),
@@ -204,7 +204,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         sending: BTreeMap::new(),
     };
     background.exit_if_duplicate(Arc::clone(&inbox.identity));
-    let outlets = Outlets {
+    let sinks = Sinks {
         transport: Arc::clone(&transport),
         addresses,
         log,
@@ -242,13 +242,13 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         events: events.clone(),
         clock: Arc::clone(&clock),
         metrics: Arc::clone(&metrics.tasks),
-        room: Room::covered_up_to(covered),
+        room: DiskSpace::covered_up_to(covered),
         named: None,
     };
     let log_task = tokio::spawn(log_task.run(failures));
-    let threads = Arc::clone(&outlets.readers);
+    let threads = Arc::clone(&sinks.readers);
     let replies = Replies::new(me, boot, setup.numbers_offset);
-    let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, replies);
+    let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, sinks, replies);
     let main_loop = threads.spawn_main_loop(Box::pin(main_loop.run(first_output)));
 
     Member {
@@ -271,7 +271,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
 }
 
 fn snapshot_bytes_max(quota_bytes: u64) -> u64 {
-    quota_bytes.saturating_mul(SNAPSHOT_QUOTAS_MAX).max(SNAPSHOT_BYTES_MAX_MIN)
+    quota_bytes.saturating_mul(SNAPSHOT_QUOTAS_MAX).max(SNAPSHOT_LIMIT_BYTES_MIN)
 }
 
 #[cfg(test)]

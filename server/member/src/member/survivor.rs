@@ -53,7 +53,7 @@ pub(super) async fn provide_values(
 /// removal of the other members.
 pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Meta { cluster, member, .. } = *meta;
-    if opening.keeps_places {
+    if opening.reserves_slots {
         return survivor::with_places(member, opening.engine.release, recovered, unix_secs());
     }
     let Some(state) = survivor::alone(member, opening.engine.release, recovered)? else {

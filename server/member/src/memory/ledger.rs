@@ -15,12 +15,12 @@ use std::task::Waker;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
-    InTurn,
+    Fifo,
     Overtaking,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ReservationState {
     Granted(Lane),
     /// The reservation was queued when it was last polled, and may have been granted since.
     Queued(Ticket),
@@ -78,8 +78,8 @@ impl Ledger {
         let (used_bytes, lane_bytes) =
             (self.parts[purpose as usize].used_bytes[lane as usize], self.lane_bytes(purpose, lane));
         match lane {
-            Lane::InTurn if used_bytes == 0 && purpose != Use::Responses => true,
-            Lane::InTurn => {
+            Lane::Fifo if used_bytes == 0 && purpose != Use::Responses => true,
+            Lane::Fifo => {
                 used_bytes + size_bytes <= lane_bytes
                     && self.reserved_bytes() + self.unreserved_bytes + size_bytes <= self.capacity_bytes
             }
@@ -94,38 +94,38 @@ impl Ledger {
 
     /// Grants a reservation at once, if that is possible.
     pub(super) fn try_take(&mut self, purpose: Use, size_bytes: u64) -> Option<Lane> {
-        let lanes = [Lane::InTurn, Lane::Overtaking].into_iter().skip(usize::from(self.waiting(purpose) > 0));
+        let lanes = [Lane::Fifo, Lane::Overtaking].into_iter().skip(usize::from(self.waiting(purpose) > 0));
         let lane = lanes.into_iter().find(|lane| self.fits(purpose, *lane, size_bytes))?;
         self.parts[purpose as usize].used_bytes[lane as usize] += size_bytes;
         Some(lane)
     }
 
-    pub(super) fn ask(&mut self, purpose: Use, size_bytes: u64, connection: u64) -> Place {
+    pub(super) fn ask(&mut self, purpose: Use, size_bytes: u64, connection: u64) -> ReservationState {
         if let Some(lane) = self.try_take(purpose, size_bytes) {
-            return Place::Granted(lane);
+            return ReservationState::Granted(lane);
         }
         let part = &mut self.parts[purpose as usize];
         let ticket = part.queue.push(Flow { user: None, connection }, size_bytes, ());
         part.waiting.insert((size_bytes, ticket), None);
         self.grant_waiting();
-        Place::Queued(ticket)
+        ReservationState::Queued(ticket)
     }
 
     /// Polls a queued reservation. If it is still waiting, stores `waker`.
-    pub(super) fn look(&mut self, purpose: Use, size_bytes: u64, ticket: Ticket, waker: &Waker) -> Place {
+    pub(super) fn poll_reservation(&mut self, purpose: Use, size_bytes: u64, ticket: Ticket, waker: &Waker) -> ReservationState {
         let part = &mut self.parts[purpose as usize];
         if let Some(kept) = part.waiting.get_mut(&(size_bytes, ticket)) {
             *kept = Some(waker.clone());
         }
-        part.granted.remove(&ticket).map_or(Place::Queued(ticket), Place::Granted)
+        part.granted.remove(&ticket).map_or(ReservationState::Queued(ticket), ReservationState::Granted)
     }
 
     /// Releases granted memory, or cancels a whole queued reservation.
-    pub(super) fn give_back(&mut self, purpose: Use, size_bytes: u64, place: Place) {
+    pub(super) fn release(&mut self, purpose: Use, size_bytes: u64, place: ReservationState) {
         let part = &mut self.parts[purpose as usize];
         let lane = match place {
-            Place::Granted(lane) => Some(lane),
-            Place::Queued(ticket) => {
+            ReservationState::Granted(lane) => Some(lane),
+            ReservationState::Queued(ticket) => {
                 part.queue.remove(ticket);
                 part.waiting.remove(&(size_bytes, ticket));
                 part.granted.remove(&ticket)
@@ -138,11 +138,11 @@ impl Ledger {
     pub(super) fn grant_waiting(&mut self) {
         for purpose in Use::ALL {
             while let Some((ticket, size_bytes)) = self.parts[purpose as usize].queue.first()
-                && self.fits(purpose, Lane::InTurn, size_bytes)
+                && self.fits(purpose, Lane::Fifo, size_bytes)
             {
                 // Unlike a removal, this advances the queue's virtual time.
                 self.parts[purpose as usize].queue.pop_if(|_| true);
-                self.grant(purpose, Lane::InTurn, size_bytes, ticket);
+                self.grant(purpose, Lane::Fifo, size_bytes, ticket);
             }
             while let Some(&(size_bytes, ticket)) = self.parts[purpose as usize].waiting.keys().next()
                 && self.fits(purpose, Lane::Overtaking, size_bytes)

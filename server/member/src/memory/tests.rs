@@ -103,7 +103,7 @@ impl Clients {
     }
 
     /// Polls every reservation, and returns the lanes that have granted one.
-    fn poll(&mut self, step: u64) -> Vec<(Use, Place)> {
+    fn poll(&mut self, step: u64) -> Vec<(Use, ReservationState)> {
         let mut granted = Vec::new();
         for (reservation, arrival, _) in &mut self.all {
             if (!reservation.is_granted() || *arrival == step) && is_granted(reservation) {
@@ -113,7 +113,7 @@ impl Clients {
         granted
     }
 
-    fn sizes(&self, purpose: Use, is_wanted: impl Fn(Place) -> bool) -> Vec<u64> {
+    fn sizes(&self, purpose: Use, is_wanted: impl Fn(ReservationState) -> bool) -> Vec<u64> {
         let own = self.all.iter().filter(|(own, ..)| own.purpose == purpose && is_wanted(own.place));
         own.map(|(own, ..)| own.size_bytes).collect()
     }
@@ -127,21 +127,21 @@ fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
         for step in 0..200 {
             clients.step(step);
             let (granted, ledger) = (clients.poll(step), clients.account.ledger());
-            let held = |purpose| clients.sizes(purpose, |place| matches!(place, Place::Granted(_)));
+            let held = |purpose| clients.sizes(purpose, |place| matches!(place, ReservationState::Granted(_)));
             let held_bytes = Use::ALL.map(|purpose| held(purpose).iter().sum::<u64>());
             assert_eq!(Use::ALL.map(|purpose| ledger.used_bytes(purpose)), held_bytes, "{replay}");
             let free_bytes = ledger.capacity_bytes.saturating_sub(held_bytes.iter().sum());
             for purpose in Use::ALL {
-                let waiting = clients.sizes(purpose, |place| matches!(place, Place::Queued(_)));
-                let [in_turn, overtaking] = [Lane::InTurn, Lane::Overtaking].map(|lane| {
+                let waiting = clients.sizes(purpose, |place| matches!(place, ReservationState::Queued(_)));
+                let [in_turn, overtaking] = [Lane::Fifo, Lane::Overtaking].map(|lane| {
                     let (sizes, lane_bytes) = (
-                        clients.sizes(purpose, |place| place == Place::Granted(lane)),
+                        clients.sizes(purpose, |place| place == ReservationState::Granted(lane)),
                         ledger.lane_bytes(purpose, lane),
                     );
                     // Lowering the capacity revokes nothing, so the bound holds only at the time of a grant.
                     let is_bounded =
-                        sizes.iter().sum::<u64>() <= lane_bytes || lane == Lane::InTurn && sizes.len() == 1;
-                    assert!(is_bounded || !granted.contains(&(purpose, Place::Granted(lane))), "{replay}");
+                        sizes.iter().sum::<u64>() <= lane_bytes || lane == Lane::Fifo && sizes.len() == 1;
+                    assert!(is_bounded || !granted.contains(&(purpose, ReservationState::Granted(lane))), "{replay}");
                     (sizes.len(), lane_bytes.saturating_sub(sizes.iter().sum()))
                 });
                 let room_bytes = in_turn.1.min(free_bytes.saturating_sub(ledger.unreserved_bytes));

@@ -14,7 +14,7 @@ mod tasks;
 mod views;
 
 pub use disk::{DiskMetrics, FileKind};
-pub(crate) use peers::Arriving;
+pub(crate) use peers::IncomingSnapshot;
 pub use peers::PeerMetrics;
 pub use requests::{Kind, RequestMetrics};
 pub(crate) use storage::StorageMetrics;

@@ -3,10 +3,10 @@
 mod arriving;
 mod sending;
 
-pub(crate) use arriving::Arriving;
+pub(crate) use arriving::IncomingSnapshot;
 
 use super::{Bounds, Names};
-use arriving::ArrivingMetrics;
+use arriving::IncomingMetrics;
 use detcd_engine::ids::MemberId;
 use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGaugeVec};
 use sending::SendingMetrics;
@@ -23,7 +23,7 @@ pub struct PeerMetrics {
     disconnected: IntCounterVec,
     /// Metrics of outgoing snapshots.
     pub(crate) sending: SendingMetrics,
-    arriving: ArrivingMetrics,
+    arriving: IncomingMetrics,
     round_trip: HistogramVec,
 }
 
@@ -66,7 +66,7 @@ impl PeerMetrics {
                 &["Local", "Remote"],
             ),
             sending: SendingMetrics::new(names),
-            arriving: ArrivingMetrics::new(names),
+            arriving: IncomingMetrics::new(names),
             round_trip: names.histograms(
                 "etcd_network_peer_round_trip_time_seconds",
                 "Round-trip time of a ping to a peer, measured once a second.",
@@ -141,7 +141,7 @@ impl PeerMetrics {
     }
 
     /// Tracks an incoming snapshot until the returned guard is dropped.
-    pub(crate) fn receiving_snapshot(&self, from: MemberId) -> Arriving {
+    pub(crate) fn receiving_snapshot(&self, from: MemberId) -> IncomingSnapshot {
         self.arriving.begin(from)
     }
 }

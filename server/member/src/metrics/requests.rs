@@ -75,7 +75,7 @@ pub struct RequestMetrics {
     range: ByOutcome,
     ranges: IntCounter,
     hash: Histogram,
-    hash_of_all: Histogram,
+    full_hash: Histogram,
     backup: Histogram,
     events_sent: IntCounter,
     events_pending: IntGauge,
@@ -121,7 +121,7 @@ impl RequestMetrics {
                 "Time to compute the hash at a revision (HashKV).",
                 Bounds::doubling(0.01, 15),
             ),
-            hash_of_all: names.histogram(
+            full_hash: names.histogram(
                 "etcd_mvcc_hash_duration_seconds",
                 "Time to compute the hash of the whole state (Hash).",
                 Bounds::doubling(0.01, 15),
@@ -171,7 +171,7 @@ impl RequestMetrics {
 
     /// Records the time to hash the whole state.
     pub(crate) fn hashed_all(&self, took: Duration) {
-        self.hash_of_all.observe(took.as_secs_f64());
+        self.full_hash.observe(took.as_secs_f64());
     }
 
     /// Records the duration of a completed backup.
@@ -188,7 +188,7 @@ impl RequestMetrics {
     }
 
     /// Counts events that were queued on a watch stream.
-    pub(crate) fn events_wait(&self, events: usize) {
+    pub(crate) fn events_queued(&self, events: usize) {
         self.events_pending.add(events as i64);
     }
 

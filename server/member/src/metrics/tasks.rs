@@ -116,7 +116,7 @@ impl TaskMetrics {
     }
 
     /// Records a turn of the main loop. Returns the threshold if the turn exceeded it.
-    pub(crate) fn turned(&self, inputs: usize, took: Duration) -> Option<Duration> {
+    pub(crate) fn record_turn(&self, inputs: usize, took: Duration) -> Option<Duration> {
         self.turn.observe(took.as_secs_f64());
         self.turn_inputs.observe(inputs as f64);
         let expected = Duration::from_millis(self.slow_turn_ms.load(Ordering::Relaxed));
@@ -144,7 +144,7 @@ impl TaskMetrics {
     }
 
     /// Counts corrupt files.
-    pub(crate) fn found_damaged(&self, files: usize) {
+    pub(crate) fn count_damaged(&self, files: usize) {
         self.damaged_files.inc_by(files as u64);
     }
 

@@ -9,7 +9,7 @@ use crate::observation::key_scan::group_of;
 use crate::pb::detcdpb::{ClientLoad, Load, PrefixLoad, TopRequest, TopResponse};
 use detcd_engine::ids::StreamId;
 use detcd_engine::random::Random;
-use heaviest::Heaviest;
+use heaviest::HeavyHitters;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -63,8 +63,8 @@ pub struct Activity {
 struct Tables {
     request: TopRequest,
     total: Load,
-    clients: Heaviest<(Option<SocketAddr>, String)>,
-    prefixes: Heaviest<Vec<u8>>,
+    clients: HeavyHitters<(Option<SocketAddr>, String)>,
+    prefixes: HeavyHitters<Vec<u8>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

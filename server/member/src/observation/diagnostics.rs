@@ -37,7 +37,7 @@ pub struct OtherListeners {
 }
 
 /// Requests a report from another member.
-pub(crate) trait Consult: Send + Sync {
+pub(crate) trait ReportClient: Send + Sync {
     fn report_of<'a>(&'a self, peer: &'a Member, interval_ms: u32)
     -> BoxFuture<'a, io::Result<MemberReport>>;
 }
@@ -45,7 +45,7 @@ pub(crate) trait Consult: Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     pub(crate) activity: Arc<Activity>,
-    pub(crate) peers: OnceLock<Weak<dyn Consult>>,
+    pub(crate) peers: OnceLock<Weak<dyn ReportClient>>,
     pub(crate) host: OnceLock<(Box<dyn Describe>, FilesAtRest)>,
     timeline: Mutex<Timeline>,
     pub(crate) future_watches: crate::line_limit::LineLimit,

@@ -6,7 +6,7 @@ pub(crate) mod history;
 mod tests;
 pub(crate) mod usage;
 
-use crate::readers::LOOKS_AT_ONCE;
+use crate::readers::KEYS_PER_STEP;
 use detcd_engine::mvcc::{RecordRef, View};
 
 /// Visits the next slice of versions from `next_key` on, by key and then oldest first. The second argument of
@@ -23,7 +23,7 @@ fn visit_slice(
         let is_newest = records.peek().is_none_or(|next| next.key() != record.key());
         visit(&record, is_newest);
         visited += 1;
-        if is_newest && visited >= LOOKS_AT_ONCE {
+        if is_newest && visited >= KEYS_PER_STEP {
             *next_key = [record.key(), b"\0"].concat();
             return false;
         }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The maximum number of non-members ("strangers") whose addresses are kept. The oldest is evicted first.
-pub(super) const STRANGERS_MAX: usize = 8;
+pub(super) const NON_MEMBERS_MAX: usize = 8;
 /// The maximum total length of a non-member's peer URLs.
 const URLS_BYTES_MAX: usize = 4096;
 /// An allowance for the headers of a frame, its entry and its command.
@@ -34,7 +34,7 @@ struct Known {
     /// longer have them.
     own: Vec<String>,
     others: BTreeMap<MemberId, Vec<String>>,
-    strangers: VecDeque<(MemberId, Vec<String>)>,
+    non_members: VecDeque<(MemberId, Vec<String>)>,
     incoming: BTreeMap<MemberId, Incoming>,
     identities: Identities,
     /// The frame size limit of each member that ran an earlier release when it last responded.
@@ -79,11 +79,11 @@ impl Addresses {
         known.own = others.remove(&self.me).unwrap_or(take(&mut known.own));
         let mut left = std::mem::replace(&mut known.others, others);
         left.retain(|id, _| !known.others.contains_key(id));
-        left.into_iter().for_each(|(id, urls)| known.note_stranger(id, urls));
-        let Known { others, strangers, incoming, frame_limits, .. } = &mut *known;
+        left.into_iter().for_each(|(id, urls)| known.note_non_member(id, urls));
+        let Known { others, non_members, incoming, frame_limits, .. } = &mut *known;
         frame_limits.retain(|id, _| others.contains_key(id));
         incoming.retain(|id, _| others.contains_key(id));
-        strangers.retain(|(id, _)| !others.contains_key(id));
+        non_members.retain(|(id, _)| !others.contains_key(id));
     }
 
     pub(crate) fn set_frame_limit(&self, id: MemberId, limit_bytes: Option<usize>) {
@@ -118,7 +118,7 @@ impl Addresses {
         let mut known = self.lock();
         let bytes: usize = urls.iter().map(String::len).sum();
         if from != self.me && !known.others.contains_key(&from) && bytes <= URLS_BYTES_MAX {
-            known.note_stranger(from, urls);
+            known.note_non_member(from, urls);
         }
     }
 
@@ -183,7 +183,7 @@ impl Addresses {
         })
     }
 
-    pub(super) fn note_answer(&self, id: MemberId, ping: u64, process: Option<Process>) {
+    pub(super) fn note_ping_response(&self, id: MemberId, ping: u64, process: Option<Process>) {
         if let Some(Incoming { sighting, .. }) =
             self.lock().incoming(id).filter(|it| it.sighting.answered_ping < ping)
         {
@@ -207,9 +207,9 @@ impl Addresses {
         self.lock().own.clone()
     }
 
-    pub(super) fn of_stranger(&self, id: MemberId) -> Option<Vec<String>> {
+    pub(super) fn of_non_member(&self, id: MemberId) -> Option<Vec<String>> {
         let known = self.lock();
-        known.strangers.iter().find(|(stranger, _)| *stranger == id).map(|(_, urls)| urls.clone())
+        known.non_members.iter().find(|(stranger, _)| *stranger == id).map(|(_, urls)| urls.clone())
     }
 
     /// Whether `id` is a member other than this one.
@@ -237,12 +237,12 @@ impl Known {
         self.incoming.get_mut(&id)?.subscription.as_mut().filter(|open| !open.messages.is_closed())
     }
 
-    fn note_stranger(&mut self, id: MemberId, urls: Vec<String>) {
-        self.strangers.retain(|(known, _)| *known != id);
-        if self.strangers.len() == STRANGERS_MAX {
-            self.strangers.pop_front();
+    fn note_non_member(&mut self, id: MemberId, urls: Vec<String>) {
+        self.non_members.retain(|(known, _)| *known != id);
+        if self.non_members.len() == NON_MEMBERS_MAX {
+            self.non_members.pop_front();
         }
-        self.strangers.push_back((id, urls));
+        self.non_members.push_back((id, urls));
     }
 }
 
@@ -270,15 +270,15 @@ pub(super) mod tests {
         assert_eq!((addresses.own(), addresses.others(), addresses.is_other(MemberId(3))), (url(1), 2, true));
         addresses.set_members(&listed(&[1, 2]));
         assert_eq!((addresses.others(), addresses.is_other(MemberId(3))), (1, false));
-        assert_eq!(addresses.of_stranger(MemberId(3)), Some(url(3)));
+        assert_eq!(addresses.of_non_member(MemberId(3)), Some(url(3)));
     }
 
     #[test]
     fn remaining_members_do_not_evict_removed_one() {
-        let members: Vec<u64> = (1..=2 * STRANGERS_MAX as u64).collect();
+        let members: Vec<u64> = (1..=2 * NON_MEMBERS_MAX as u64).collect();
         let addresses = of(&members);
         addresses.set_members(&listed(&[&members[..1], &members[2..]].concat()));
-        assert_eq!(addresses.of_stranger(MemberId(2)), Some(url(2)));
+        assert_eq!(addresses.of_non_member(MemberId(2)), Some(url(2)));
     }
 
     #[test]
@@ -307,14 +307,14 @@ pub(super) mod tests {
         // The membership takes precedence over the URLs that a member announces.
         addresses.note(MemberId(2), url(9));
         addresses.note(MemberId(4), vec!["x".repeat(URLS_BYTES_MAX + 1)]);
-        assert_eq!([2, 4].map(|id| addresses.of_stranger(MemberId(id))), [None, None]);
+        assert_eq!([2, 4].map(|id| addresses.of_non_member(MemberId(id))), [None, None]);
         let longest = vec!["x".repeat(URLS_BYTES_MAX)];
         addresses.note(MemberId(5), longest.clone());
-        assert_eq!(addresses.of_stranger(MemberId(5)), Some(longest));
+        assert_eq!(addresses.of_non_member(MemberId(5)), Some(longest));
         (10..19).for_each(|id| addresses.note(MemberId(id), url(id)));
-        assert_eq!([10, 11].map(|id| addresses.of_stranger(MemberId(id))), [None, Some(url(11))]);
+        assert_eq!([10, 11].map(|id| addresses.of_non_member(MemberId(id))), [None, Some(url(11))]);
         addresses.set_members(&listed(&[2, 11]));
-        assert_eq!(addresses.of_stranger(MemberId(11)), None, "it is a member now");
+        assert_eq!(addresses.of_non_member(MemberId(11)), None, "it is a member now");
         assert_eq!(addresses.own(), url(1), "a removed member keeps its own URLs");
     }
 }

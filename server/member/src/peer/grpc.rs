@@ -19,12 +19,12 @@ pub use {
     repair::StartingService,
 };
 
-use super::addresses::STRANGERS_MAX;
+use super::addresses::NON_MEMBERS_MAX;
 use super::pb::fetch_request::Wanted;
 use super::pb::peer_client::PeerClient;
 use super::pb::peer_server::Peer;
 use super::pb::{Done, FetchRequest, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
-use super::streams::{Place, Streams};
+use super::streams::{StreamSlot, Streams};
 use super::{Donor, Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
@@ -40,7 +40,7 @@ use link::{Link, cause};
 use parts::Parts;
 use probe::Prober;
 use repeated_acks::RepeatedAcks;
-use sending::{PeerStream, stream_to_stranger};
+use sending::{PeerStream, stream_to_non_member};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
@@ -57,7 +57,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// The capacity of the send queue to one member. Further messages are dropped.
 const QUEUE_MESSAGES: usize = 4096;
 /// The capacity of the send queue to a non-member.
-const STRANGER_QUEUE_MESSAGES: usize = 64;
+const NON_MEMBER_QUEUE_MESSAGES: usize = 64;
 /// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest message of a peer call. A larger frame is sent in parts.
@@ -165,7 +165,7 @@ struct Peers {
     inbox: Option<PeerInbox>,
     others: BTreeMap<MemberId, Outgoing>,
     /// The send queues to non-members. Their tasks exit on their own.
-    strangers: BTreeMap<MemberId, mpsc::Sender<PeerMessage>>,
+    non_members: BTreeMap<MemberId, mpsc::Sender<PeerMessage>>,
 }
 
 #[derive(Debug)]
@@ -249,20 +249,20 @@ impl GrpcTransport {
         }
     }
 
-    fn send_to_stranger(&self, peers: &mut Peers, message: PeerMessage) {
-        let Peers { inbox: Some(inbox), strangers, .. } = peers else { return };
-        strangers.retain(|_, queue| !queue.is_closed());
+    fn send_to_non_member(&self, peers: &mut Peers, message: PeerMessage) {
+        let Peers { inbox: Some(inbox), non_members, .. } = peers else { return };
+        non_members.retain(|_, queue| !queue.is_closed());
         let to = message.to;
-        if let Some(queue) = strangers.get(&to) {
+        if let Some(queue) = non_members.get(&to) {
             // Drop the message if the queue is full. Any message may be lost.
             drop(queue.try_send(message));
-        } else if let Some(urls) = inbox.addresses.of_stranger(to)
-            && strangers.len() < STRANGERS_MAX
+        } else if let Some(urls) = inbox.addresses.of_non_member(to)
+            && non_members.len() < NON_MEMBERS_MAX
         {
-            let (queue, messages) = mpsc::channel(STRANGER_QUEUE_MESSAGES);
+            let (queue, messages) = mpsc::channel(NON_MEMBER_QUEUE_MESSAGES);
             queue.try_send(message).expect("there is room for one");
-            strangers.insert(to, queue);
-            self.spawn(stream_to_stranger(
+            non_members.insert(to, queue);
+            self.spawn(stream_to_non_member(
                 urls,
                 Outbox::new(messages),
                 self.prober(to, inbox),
@@ -325,7 +325,7 @@ impl Transport for GrpcTransport {
                     self.metrics.not_sent(&peer.label);
                 }
             }
-            None => self.send_to_stranger(&mut peers, message),
+            None => self.send_to_non_member(&mut peers, message),
         }
     }
 
@@ -418,7 +418,7 @@ impl PeerService {
     async fn receive(
         &self,
         request: Request<BoxStream<'_, Result<Frame, Status>>>,
-        mut place: Place,
+        mut place: StreamSlot,
     ) -> Result<Done, Status> {
         let (certificate, mut frames) = (Certificate::of(&request), request.into_inner());
         let mut parts = Parts::default();

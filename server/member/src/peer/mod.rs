@@ -32,7 +32,7 @@ use detcd_engine::storage::Limits;
 use detcd_engine::time::Time;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use pb::{FetchRequest, FetchResponse, SnapshotAck, SnapshotChunk};
-use snapshot::receiver::{Receiver, give_up_when_idle};
+use snapshot::receiver::{Receiver, abort_when_idle};
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Weak};
@@ -44,7 +44,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 pub(crate) const WAITING_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 /// The limit on the bytes of queued snapshot chunks. A leader sends one chunk at a time, of 256 KiB or,
 /// for a large value, up to 4 MiB.
-pub(crate) const WAITING_PIECES_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
+pub(crate) const WAITING_CHUNK_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 
 /// How far a frame may exceed `--max-request-bytes`, to allow for an entry's encoding and the entries before
 /// it in an append.
@@ -115,7 +115,7 @@ pub struct PeerInbox {
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) messages: mpsc::Sender<Delivered>,
     pub(crate) waiting_bytes: Arc<Semaphore>,
-    pub(crate) waiting_piece_bytes: Arc<Semaphore>,
+    pub(crate) waiting_chunk_bytes: Arc<Semaphore>,
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -132,7 +132,7 @@ pub struct PeerInbox {
 pub(crate) enum Delivered {
     Message {
         message: PeerMessage,
-        _room: OwnedSemaphorePermit,
+        _permit: OwnedSemaphorePermit,
     },
     /// The given member's process has exited.
     Gone(MemberId),
@@ -158,7 +158,7 @@ impl PeerInbox {
         certificate: &certificates::Certificate,
         claimed: MemberId,
     ) -> Result<(), tonic::Status> {
-        let log = |denied: &tonic::Status| log_refusal(&self.refusals, self.clock.now(), denied.message());
+        let log = |denied: &tonic::Status| log_rejection(&self.refusals, self.clock.now(), denied.message());
         self.addresses.check_certificate(certificate, claimed).inspect_err(log)
     }
 
@@ -174,7 +174,7 @@ impl PeerInbox {
             "peer frame of {length} bytes exceeds {bytes_max}, and its sender does not know this member's incarnation; \
              give all members the same --max-request-bytes"
         );
-        log_refusal(&self.refusals, self.clock.now(), &reason);
+        log_rejection(&self.refusals, self.clock.now(), &reason);
         Err(tonic::Status::resource_exhausted(reason))
     }
 
@@ -190,10 +190,10 @@ impl PeerInbox {
         if self.addresses.is_other(from) {
             self.metrics.received(from, length);
         }
-        if let Some(_room) = room(&self.waiting_bytes, length) {
+        if let Some(_permit) = room(&self.waiting_bytes, length) {
             // Drop the message if the queue is full. Raft retransmits, and an unbounded queue would only add
             // latency.
-            drop(self.messages.try_send(Delivered::Message { message, _room }));
+            drop(self.messages.try_send(Delivered::Message { message, _permit }));
         }
         from
     }
@@ -231,7 +231,7 @@ impl PeerInbox {
         let Ok(message) = self.decode(chunk.announcement.clone()) else {
             return refusal;
         };
-        let Some(room) = room(&self.waiting_piece_bytes, chunk.piece.len()) else {
+        let Some(room) = room(&self.waiting_chunk_bytes, chunk.piece.len()) else {
             return refusal;
         };
         let (receiver, clock) = (Arc::clone(&self.receiver), Arc::clone(&self.clock));
@@ -244,7 +244,7 @@ impl PeerInbox {
             let begun = held.arriving().filter(|number| Some(*number) != before);
             drop((held, room));
             if let Some(number) = begun {
-                tokio::spawn(give_up_when_idle(Arc::downgrade(&receiver), clock, number));
+                tokio::spawn(abort_when_idle(Arc::downgrade(&receiver), clock, number));
             }
         }));
         // The task is cancelled only when the process exits.
@@ -274,11 +274,11 @@ impl PeerInbox {
     }
 
     fn decode(&self, bytes: Bytes) -> Result<PeerMessage, FrameError> {
-        frame::decode(bytes, self.cluster, self.me).inspect_err(|reason| self.log_refusal(reason))
+        frame::decode(bytes, self.cluster, self.me).inspect_err(|reason| self.log_rejection(reason))
     }
 
-    fn log_refusal(&self, reason: &FrameError) {
-        log_refusal(&self.refusals, self.clock.now(), &reason.to_string());
+    fn log_rejection(&self, reason: &FrameError) {
+        log_rejection(&self.refusals, self.clock.now(), &reason.to_string());
     }
 }
 
@@ -290,7 +290,7 @@ fn room(bytes: &Arc<Semaphore>, length: usize) -> Option<OwnedSemaphorePermit> {
 }
 
 /// Logs why a message was rejected, at most once per second.
-pub(crate) fn log_refusal(lines: &LineLimit, now: Time, reason: &str) {
+pub(crate) fn log_rejection(lines: &LineLimit, now: Time, reason: &str) {
     if let Some(left_out) = lines.due(now) {
         tracing::warn!(reason, left_out, "rejected a peer message");
     }

@@ -39,13 +39,13 @@ pub async fn first_success<T, E>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::tests::{Hasty, in_time};
+    use crate::clock::tests::{FastClock, in_time};
     use futures_util::FutureExt;
     use std::future::{pending, ready};
 
     #[tokio::test]
     async fn hanging_attempt_costs_head_start_and_failed_one_costs_nothing() {
-        let clock = Hasty::default();
+        let clock = FastClock::default();
         let unused = async { panic!("an earlier attempt succeeded") };
         let attempts = vec![pending().boxed(), ready(Err(())).boxed(), ready(Ok(3)).boxed(), unused.boxed()];
         assert_eq!(in_time(first_success(&clock, attempts)).await, Ok(3));
@@ -55,7 +55,7 @@ mod tests {
     #[tokio::test]
     async fn slow_attempt_continues_after_head_start() {
         for (slow, expected) in [(Ok(1), Ok(1)), (Err("slow"), Err(vec!["slow", "fast"]))] {
-            let clock = Hasty::default();
+            let clock = FastClock::default();
             let slow = async {
                 while clock.now().as_ms() < HEAD_START_MS {
                     tokio::task::yield_now().await;

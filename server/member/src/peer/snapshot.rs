@@ -49,7 +49,7 @@ pub(crate) async fn send(
     let announcement = Bytes::from(frame::encode(&outgoing.message, cluster));
     let has_files = outgoing.state.store().values().files().next().is_some();
     // `None` until the receiver has reported which values it has.
-    let mut started = if has_files { None } else { Some(Pieces::of(&outgoing, loader.clone(), 0).await?) };
+    let mut started = if has_files { None } else { Some(Chunks::of(&outgoing, loader.clone(), 0).await?) };
     let mut attempts = 0;
     let error = loop {
         let mut chunk = SnapshotChunk {
@@ -67,7 +67,7 @@ pub(crate) async fn send(
         }
         let piece_bytes = chunk.piece.len();
         let expected = chunk.offset + piece_bytes as u64;
-        let read_ahead = OptionFuture::from(started.as_mut().map(Pieces::read_ahead));
+        let read_ahead = OptionFuture::from(started.as_mut().map(Chunks::read_ahead));
         let (ack, loaded) = join(answer(&*transport, &*clock, to, chunk), read_ahead).await;
         loaded.transpose()?;
         match (ack, &mut started) {
@@ -76,7 +76,7 @@ pub(crate) async fn send(
             }
             (Ok(SnapshotAck { offset, .. }), None) => {
                 let revision = offset.saturating_sub(RESUME_OFFSET).cast_signed();
-                started = Some(Pieces::of(&outgoing, loader.clone(), revision).await?);
+                started = Some(Chunks::of(&outgoing, loader.clone(), revision).await?);
             }
             (Ok(SnapshotAck { offset, .. }), Some(pieces)) if offset == expected => {
                 attempts = 0;
@@ -121,7 +121,7 @@ async fn answer(
 }
 
 /// The chunks of a snapshot, with lookahead to detect the last one.
-struct Pieces {
+struct Chunks {
     writer: Writer,
     loader: Loader,
     resume_revision: i64,
@@ -131,30 +131,30 @@ struct Pieces {
     /// The piece after `next`, which is encoded while `current` is in flight.
     ahead: Option<Bytes>,
     /// The remainder of the writer's last piece, after `ahead`.
-    uncut: Bytes,
+    remainder: Bytes,
 }
 
-impl Pieces {
+impl Chunks {
     async fn of(
         outgoing: &OutgoingSnapshot,
         loader: Loader,
         resume_revision: i64,
-    ) -> Result<Pieces, DiskError> {
+    ) -> Result<Chunks, DiskError> {
         let writer =
             Writer::sequential(outgoing.meta.clone(), outgoing.state.clone()).resuming_at(resume_revision);
-        let (current, next, ahead, uncut) = Default::default();
-        let mut pieces = Pieces { writer, loader, resume_revision, offset: 0, current, next, ahead, uncut };
+        let (current, next, ahead, remainder) = Default::default();
+        let mut pieces = Chunks { writer, loader, resume_revision, offset: 0, current, next, ahead, remainder };
         pieces.current = pieces.cut().await?;
         pieces.next = pieces.cut().await?;
         Ok(pieces)
     }
 
     async fn cut(&mut self) -> Result<Option<Bytes>, DiskError> {
-        if self.uncut.is_empty() {
+        if self.remainder.is_empty() {
             let Some(piece) = self.loader.next_piece(&mut self.writer).await? else { return Ok(None) };
-            self.uncut = piece.into();
+            self.remainder = piece.into();
         }
-        Ok(Some(self.uncut.split_to(self.uncut.len().min(CHUNK_BYTES_MAX))))
+        Ok(Some(self.remainder.split_to(self.remainder.len().min(CHUNK_BYTES_MAX))))
     }
 
     fn current(&self) -> Option<(Bytes, bool)> {
@@ -179,7 +179,7 @@ impl Pieces {
     /// Seeks to the receiver's offset. Returns `false` if that is not a chunk boundary.
     async fn seek(&mut self, outgoing: &OutgoingSnapshot, offset: u64) -> Result<bool, DiskError> {
         if offset < self.offset {
-            *self = Pieces::of(outgoing, self.loader.clone(), self.resume_revision).await?;
+            *self = Chunks::of(outgoing, self.loader.clone(), self.resume_revision).await?;
         }
         while self.offset < offset && self.current.is_some() {
             self.advance().await?;

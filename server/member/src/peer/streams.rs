@@ -37,7 +37,7 @@ struct Stream {
 
 /// One stream's slot, which is released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct StreamSlot {
     streams: Streams,
     number: u64,
     from: Option<MemberId>,
@@ -50,7 +50,7 @@ impl Streams {
     }
 
     /// Allocates a slot for a new stream.
-    pub(super) fn enter(&self) -> Place {
+    pub(super) fn enter(&self) -> StreamSlot {
         let (_end, end) = oneshot::channel();
         let others = self.addresses.others();
         let mut open = self.lock();
@@ -58,7 +58,7 @@ impl Streams {
         let number = open.last;
         open.streams.insert(number, Stream { from: None, _end });
         open.keep_newest(None, others + SPARE_UNIDENTIFIED_STREAMS);
-        Place { streams: self.clone(), number, from: None, end }
+        StreamSlot { streams: self.clone(), number, from: None, end }
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -76,7 +76,7 @@ impl Open {
     }
 }
 
-impl Place {
+impl StreamSlot {
     /// Attributes the stream to the sender of a frame, if that is a member.
     pub(super) fn named(&mut self, from: MemberId) {
         if self.from == Some(from) || !self.streams.addresses.is_other(from) {
@@ -102,7 +102,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         self.streams.lock().streams.remove(&self.number);
     }
@@ -116,7 +116,7 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Waker};
 
-    fn has_ended(place: &mut Place) -> bool {
+    fn has_ended(place: &mut StreamSlot) -> bool {
         pin!(place.ended()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn only_newest_stream_per_sender_is_kept() {
         let streams = of([2, 3]);
-        let mut places: Vec<Place> = (0..3).map(|_| streams.enter()).collect();
+        let mut places: Vec<StreamSlot> = (0..3).map(|_| streams.enter()).collect();
         places.iter_mut().zip([2, 3, 2]).for_each(|(place, from)| place.named(MemberId(from)));
         assert_eq!(places.iter_mut().map(has_ended).collect::<Vec<_>>(), [true, false, false]);
     }
@@ -137,12 +137,12 @@ mod tests {
         let streams = of([2, 3]);
         let mut honest = streams.enter();
         honest.named(MemberId(2));
-        let mut strangers: Vec<Place> = (0..40).map(|_| streams.enter()).collect();
+        let mut non_members: Vec<StreamSlot> = (0..40).map(|_| streams.enter()).collect();
         // A stream whose frames come from a non-member stays unidentified.
-        strangers.iter_mut().for_each(|place| place.named(MemberId(9)));
-        let ended = strangers.iter_mut().map(has_ended).filter(|ended| *ended).count();
+        non_members.iter_mut().for_each(|place| place.named(MemberId(9)));
+        let ended = non_members.iter_mut().map(has_ended).filter(|ended| *ended).count();
         assert_eq!((ended, has_ended(&mut honest)), (36, false));
-        strangers.clear();
+        non_members.clear();
         assert_eq!(streams.lock().streams.len(), 1, "slots are released");
     }
 }

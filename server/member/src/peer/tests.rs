@@ -49,7 +49,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         addresses: Arc::new(Addresses::new(MemberId(me), members)),
         messages: delivered,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
-        waiting_piece_bytes: Arc::new(Semaphore::new(WAITING_PIECES_BYTES_MAX)),
+        waiting_chunk_bytes: Arc::new(Semaphore::new(WAITING_CHUNK_BYTES_MAX)),
         events: told,
         queries: mpsc::channel(1).0,
         clock,
@@ -114,7 +114,7 @@ async fn full_inbox_drops_messages_until_drained() {
 #[tokio::test]
 async fn chunk_outlives_its_caller_and_chunk_queue_is_bounded() {
     let (mut inbox, mut arrived) = inbox(1, &[]);
-    inbox.waiting_piece_bytes = Arc::new(Semaphore::new(100));
+    inbox.waiting_chunk_bytes = Arc::new(Semaphore::new(100));
     let raft = RaftMessage {
         kind: RaftMessageKind::Snapshot,
         snapshot: Some(SnapshotMeta { index: 1, term: 1, voters: Vec::new(), learners: Vec::new() }),

@@ -24,7 +24,7 @@ pub(super) fn records(event: &Event) -> impl Iterator<Item = &RecordRef> {
 #[derive(Clone, Debug)]
 pub(super) struct EventCursor {
     batch: Arc<EventBatch>,
-    unfound: Range<usize>,
+    remaining: Range<usize>,
     /// The event that `encode` is at, and whether its previous version is next.
     encoding: usize,
     is_at_prev: bool,
@@ -32,12 +32,12 @@ pub(super) struct EventCursor {
 
 impl EventCursor {
     pub(super) fn new(batch: Arc<EventBatch>, range: Range<usize>) -> EventCursor {
-        EventCursor { batch, encoding: range.start, unfound: range, is_at_prev: false }
+        EventCursor { batch, encoding: range.start, remaining: range, is_at_prev: false }
     }
 
     /// The records of the next events. `None` at the end.
     pub(super) fn next_records(&mut self, events_max: usize) -> Option<Vec<RecordRef>> {
-        let events = self.unfound.by_ref().take(events_max).map(|at| &self.batch.events[at]);
+        let events = self.remaining.by_ref().take(events_max).map(|at| &self.batch.events[at]);
         Some(events.flat_map(records).cloned().collect::<Vec<_>>()).filter(|records| !records.is_empty())
     }
 

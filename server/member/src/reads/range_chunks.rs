@@ -24,7 +24,7 @@ pub struct RangeChunks {
     /// `None` for a scan, where it is known only at the end.
     more: Option<bool>,
     count: u64,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl RangeEncoding for RangeChunks {
@@ -61,7 +61,7 @@ impl RangeChunks {
         count: u64,
     ) -> RangeChunks {
         let ahead = records.next();
-        RangeChunks { header, records, ahead, keys_only, more, count, is_over: false }
+        RangeChunks { header, records, ahead, keys_only, more, count, is_finished: false }
     }
 
     /// Whether building the next chunk scans keys, as opposed to only assembling records that were already
@@ -72,7 +72,7 @@ impl RangeChunks {
 
     /// Returns the next chunk, or `None` after the last.
     pub fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
-        if self.is_over {
+        if self.is_finished {
             return None;
         }
         let (mut kvs, mut bytes): (Vec<KeyValue>, usize) = (Vec::new(), 0);
@@ -86,7 +86,7 @@ impl RangeChunks {
         }
         let mut chunk = pb::RangeResponse { kvs, ..Default::default() };
         if self.ahead.is_none() {
-            self.is_over = true;
+            self.is_finished = true;
             chunk.header = self.header;
             chunk.more = self.more.unwrap_or_else(|| self.records.has_more());
             chunk.count = count(self.count);

@@ -4,7 +4,7 @@
 //! therefore runs in its own task until it is granted or withdrawn, even if the RPC is canceled. A claim that cannot be
 //! withdrawn because there is no quorum expires with its lease.
 
-use super::queue::{Joined, Place, Queue};
+use super::queue::{Joined, QueueEntry, Queue};
 use super::{Refusal, ask};
 use crate::handle::MemberHandle;
 use bytes::Bytes;
@@ -84,7 +84,7 @@ async fn acquire_or_withdraw(
         Err(refusal) => Err(Refusal::from(*refusal)),
         Ok(joined) => tokio::select! {
             biased;
-            held = session.kept_alive(&member, turn(&member, &queue, &asked, session, joined)) => held,
+            held = session.keep_alive_during(&member, turn(&member, &queue, &asked, session, joined)) => held,
             () = caller.closed() => Err(RequestError::Stopped.into()),
         },
     };
@@ -100,16 +100,16 @@ async fn acquire_or_withdraw(
     };
     let place = joined.ok().map(|joined| joined.response.place);
     // Withdraw before responding, so that a client that retries with the same lease creates a new claim.
-    let mut has_left = session.has_left(&member, place.as_ref()).await;
+    let mut try_withdraw = session.try_withdraw(&member, place.as_ref()).await;
     if let Some((caller, refusal)) = refused {
         drop(caller.send(Err(refusal)));
     }
     for _ in 1..WITHDRAW_ATTEMPTS_MAX {
-        if has_left {
+        if try_withdraw {
             return;
         }
         member.clock.sleep_until(member.clock.now().plus_ms(WITHDRAW_RETRY_MS)).await;
-        has_left = session.has_left(&member, place.as_ref()).await;
+        try_withdraw = session.try_withdraw(&member, place.as_ref()).await;
     }
 }
 
@@ -128,8 +128,8 @@ async fn turn(
         told.ok_or(asked.if_lost)?;
     }
     let reached =
-        if *is_first { joined.clone() } else { queue.turn_of(member, place).await?.ok_or(asked.if_lost)? };
-    let Place { key, create_revision } = place;
+        if *is_first { joined.clone() } else { queue.wait_until_first(member, place).await?.ok_or(asked.if_lost)? };
+    let QueueEntry { key, create_revision } = place;
     let (key, create_revision) = (key.clone(), *create_revision);
     Ok(Acquired { key, create_revision, lease: session.lease(), joined, reached })
 }
@@ -151,7 +151,7 @@ impl Session {
     }
 
     /// Runs `work`, and meanwhile renews a granted lease, because the client does not have its ID yet.
-    async fn kept_alive<T>(self, member: &MemberHandle, work: impl Future<Output = T>) -> T {
+    async fn keep_alive_during<T>(self, member: &MemberHandle, work: impl Future<Output = T>) -> T {
         let Session::Granted { lease, ttl_secs } = self else { return work.await };
         tokio::select! {
             biased;
@@ -161,7 +161,7 @@ impl Session {
     }
 
     /// Withdraws the session's claim. Returns `false` if the attempt failed and should be retried.
-    async fn has_left(self, member: &MemberHandle, place: Option<&Place>) -> bool {
+    async fn try_withdraw(self, member: &MemberHandle, place: Option<&QueueEntry>) -> bool {
         use RequestError as E;
         let left = match (self, place) {
             // Revoking the lease deletes its keys, and also covers a claim whose outcome is unknown.

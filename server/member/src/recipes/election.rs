@@ -1,7 +1,7 @@
 //! Elections: the first candidate in the queue is the leader, and its key holds the proclaimed value.
 
 use super::claim::{Acquired, Claim, claim, grant};
-use super::queue::{Place, Queue};
+use super::queue::{QueueEntry, Queue};
 use super::{Refusal, ask};
 use crate::handle::MemberHandle;
 use bytes::Bytes;
@@ -46,7 +46,7 @@ pub async fn proclaim(
         LeaseId(0) => grant(member).await?.id,
         lease => lease,
     };
-    Place { key, create_revision }.put(member, value, lease).await?.ok_or(Refusal::NotLeader)
+    QueueEntry { key, create_revision }.put(member, value, lease).await?.ok_or(Refusal::NotLeader)
 }
 
 /// Ends a leadership. Does nothing if it has already ended.
@@ -55,7 +55,7 @@ pub async fn proclaim(
 /// Fails if the request is rejected.
 pub async fn resign(member: &MemberHandle, leadership: Leadership) -> Result<Reply<()>, Refusal> {
     let Leadership { key, create_revision, .. } = leadership;
-    Ok(Place { key, create_revision }.leave(member).await?)
+    Ok(QueueEntry { key, create_revision }.leave(member).await?)
 }
 
 /// The leader's key.

@@ -48,7 +48,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Reply<KeyValue>, Refusal> {
         loop {
             let Some(followed) = &mut self.followed else {
-                if let Some(found) = self.look().await? {
+                if let Some(found) = self.find_leader().await? {
                     return Ok(found);
                 }
                 continue;
@@ -66,7 +66,7 @@ impl Observer {
 
     /// Finds the current leader, waiting for the first candidate if there is none, and starts watching its
     /// key. Returns `None` if the history was compacted meanwhile.
-    async fn look(&mut self) -> Result<Option<Reply<KeyValue>>, Refusal> {
+    async fn find_leader(&mut self) -> Result<Option<Reply<KeyValue>>, Refusal> {
         let Reply { revision, term, response } = ask(&self.member, self.queue.first()).await?;
         let found = match response.kvs.into_iter().next() {
             Some(record) => Reply { revision, term, response: KeyValue::of(record) },

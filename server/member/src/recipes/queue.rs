@@ -24,7 +24,7 @@ pub(super) struct Queue {
 
 /// One claim in a queue.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     pub(super) key: Bytes,
     /// A key that was deleted and created again is another claim.
     pub(super) create_revision: i64,
@@ -33,7 +33,7 @@ pub(super) struct Place {
 /// A claim that was created or already existed. A lease has at most one in each queue.
 #[derive(Debug)]
 pub(super) struct Joined {
-    pub(super) place: Place,
+    pub(super) place: QueueEntry,
     pub(super) value: Bytes,
     /// Whether this call created the claim.
     pub(super) is_new: bool,
@@ -66,7 +66,7 @@ impl Queue {
     }
 
     /// The request for the key just ahead of `place`.
-    fn before(&self, place: &Place) -> RangeRequest {
+    fn before(&self, place: &QueueEntry) -> RangeRequest {
         let (order, target) = (SortOrder::Descend, SortTarget::Create);
         let max_create_revision = place.create_revision - 1;
         assert!(max_create_revision > 0, "nothing is created at revision 1, and 0 bounds nothing");
@@ -90,7 +90,7 @@ impl Queue {
         let Reply { revision, term, response } = transact(member, txn).await?;
         let is_new = response.succeeded;
         let [own, first] = found(response).map(|record| record.expect("the key is there, or was put"));
-        let place = Place { key, create_revision: own.create_revision() };
+        let place = QueueEntry { key, create_revision: own.create_revision() };
         let is_first = first.create_revision() == place.create_revision;
         let value = Bytes::copy_from_slice(own.value());
         Ok(Reply { revision, term, response: Joined { place, value, is_new, is_first } })
@@ -98,10 +98,10 @@ impl Queue {
 
     /// Waits until `place` is first in the queue. Returns `None` if its key has been deleted. One read checks
     /// both, so a claim that no longer exists is never granted.
-    pub(super) async fn turn_of(
+    pub(super) async fn wait_until_first(
         &self,
         member: &MemberHandle,
-        place: &Place,
+        place: &QueueEntry,
     ) -> Result<Option<Reply<()>>, RequestError> {
         loop {
             let own = RangeRequest::of(KeyRange::One(place.key.clone()));
@@ -119,7 +119,7 @@ impl Queue {
     }
 }
 
-impl Place {
+impl QueueEntry {
     /// Updates the claim's value. Returns `None` if its key has been deleted.
     pub(super) async fn put(
         &self,

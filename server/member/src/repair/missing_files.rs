@@ -67,7 +67,7 @@ impl MissingFiles {
 
     /// Checks periodically until the future is dropped.
     pub async fn run(&mut self) -> Infallible {
-        if self.lone_manifests().await.is_some_and(|names| names.len() == 1) {
+        if self.single_member_manifests().await.is_some_and(|names| names.len() == 1) {
             self.member.renew_files(1);
         }
         self.pause(CHECK_INTERVAL_MS).await;
@@ -103,7 +103,7 @@ impl MissingFiles {
     /// checkpoint, because memory has the only copy of the writes since the last one.
     pub async fn after_disk_error(&self) {
         let rescue = async {
-            if self.lone_manifests().await.is_some()
+            if self.single_member_manifests().await.is_some()
                 && self.files.disk.pin(&self.files.wal.dir).await.is_err()
             {
                 self.cover_wal().await;
@@ -129,7 +129,7 @@ impl MissingFiles {
     }
 
     /// Lists the manifests of a member without peers. Returns `None` if it has a peer, or if listing fails.
-    async fn lone_manifests(&self) -> Option<Vec<SnapshotName>> {
+    async fn single_member_manifests(&self) -> Option<Vec<SnapshotName>> {
         self.is_alone().await.then_some(())?;
         snapshot_file::list(&*self.files.disk, &self.files.snap).await.ok()
     }
@@ -137,7 +137,7 @@ impl MissingFiles {
     async fn cover_wal(&self) {
         let applied = self.member.status().applied;
         let is_due = async || {
-            self.lone_manifests().await.is_some_and(|names| names.iter().all(|name| name.index < applied))
+            self.single_member_manifests().await.is_some_and(|names| names.iter().all(|name| name.index < applied))
         };
         if !self.member.health().is_out_of_space && is_due().await {
             self.member.renew_files(1);
@@ -163,7 +163,7 @@ impl MissingFiles {
                             && !self
                                 .member
                                 .store
-                                .names_lost_file(&self.corrupt_runs, &self.rescued_values)
+                                .references_lost_file(&self.corrupt_runs, &self.rescued_values)
                                 .await?,
                     )
                 });
@@ -224,7 +224,7 @@ impl MissingFiles {
         }
         if cached.repair_meta().await? {
             tracing::error!(file = "member/meta", "a data file is missing or corrupt; wrote it from memory");
-            self.member.metrics().tasks.found_damaged(1);
+            self.member.metrics().tasks.count_damaged(1);
         }
         let mut others = self.files.missing().await?;
         for path in &self.corrupt_others {
@@ -239,7 +239,7 @@ impl MissingFiles {
             for file in &all {
                 tracing::error!(file = %file.display(), "a data file is missing or corrupt; writing a new snapshot from memory");
             }
-            self.member.metrics().tasks.found_damaged(all.len());
+            self.member.metrics().tasks.count_damaged(all.len());
             if !runs.is_empty() {
                 self.member.report(StorageEvent::IndexCorrupt);
             }

@@ -3,7 +3,7 @@
 
 use super::Repairer;
 use crate::clock::BoxFuture;
-use crate::observation::diagnostics::Consult;
+use crate::observation::diagnostics::ReportClient;
 use crate::pb::detcdpb::MemberReport;
 use crate::peer::pb::fetch_request::Wanted;
 use detcd_engine::membership::Member;
@@ -13,7 +13,7 @@ use std::io;
 /// How long after the end of its interval a report may arrive.
 const GRACE_MS: u64 = 3000;
 
-impl Consult for Repairer {
+impl ReportClient for Repairer {
     fn report_of<'a>(
         &'a self,
         peer: &'a Member,

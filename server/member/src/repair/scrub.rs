@@ -12,7 +12,7 @@ use super::missing_files::SNAPSHOTS_KEPT;
 use crate::clock::Stopwatch;
 use crate::failure::MemberError;
 use crate::handle::MemberHandle;
-use crate::readers::LOOKS_AT_ONCE;
+use crate::readers::KEYS_PER_STEP;
 use crate::storage::at_rest::{DamagedFile, FilesAtRest};
 use crate::storage::value_store::WINDOW_BYTES;
 use detcd_engine::interface::StorageEvent;
@@ -115,7 +115,7 @@ async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: b
         Ok(true) => {
             probe!("corrupt_meta_replaced");
             tracing::error!(file = "member/meta", "corrupt data file; rewrote it from memory");
-            member.metrics().tasks.found_damaged(1);
+            member.metrics().tasks.count_damaged(1);
         }
         Err(error) => tracing::warn!(%error, "failed to check or rewrite member/meta"),
     }
@@ -131,7 +131,7 @@ async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: b
     if damaged.is_empty() && logs_success {
         tracing::info!("snapshot and WAL corruption check passed");
     } else if !damaged.is_empty() {
-        member.metrics().tasks.found_damaged(damaged.len());
+        member.metrics().tasks.count_damaged(damaged.len());
         probe!("damaged_file_replaced");
         member.report(StorageEvent::WalCorrupt);
         member.renew_files(SNAPSHOTS_KEPT);
@@ -145,7 +145,7 @@ async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), R
     for path in runs {
         if let Err(problem) = files.check_snapshot(&path).await {
             tracing::error!(file = %path.display(), problem, "corrupt index run; writing a new one from memory");
-            member.metrics().tasks.found_damaged(1);
+            member.metrics().tasks.count_damaged(1);
             probe!("corrupt_run_replaced");
             member.report(StorageEvent::IndexCorrupt);
         }
@@ -158,9 +158,9 @@ async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), R
     let mut rest = Some(0..u64::MAX);
     while let Some(addresses) = rest {
         let pass = AddressPass::new(member.state().await?.store(), addresses);
-        let ((), pass) = member.elsewhere_in_pieces(pass, |pass| (!pass.scan_step()).then_some(())).await?;
+        let ((), pass) = member.run_steps_on_readers(pass, |pass| (!pass.scan_step()).then_some(())).await?;
         let stubs;
-        (stubs, rest) = member.elsewhere(move || pass.finish()).await?;
+        (stubs, rest) = member.run_on_reader(move || pass.finish()).await?;
         check_values(member, stubs.into_iter()).await?;
     }
     Ok(())
@@ -171,7 +171,7 @@ async fn check_values(member: &MemberHandle, mut versions: IntoIter<RecordRef>) 
     loop {
         let view = member.state().await?.store().clone();
         let (window, view, rest) =
-            member.elsewhere(move || (next_window(&mut versions, &view), view, versions)).await?;
+            member.run_on_reader(move || (next_window(&mut versions, &view), view, versions)).await?;
         versions = rest;
         let Some(mut window) = window else { return Ok(()) };
         let pause_ms = 1 + window.iter().map(RecordRef::value_bytes).sum::<usize>() / VERIFIED_BYTES_PER_MS;
@@ -208,6 +208,6 @@ pub async fn look(
 ) -> Result<Option<MemberError>, RequestError> {
     let revision = view.revision();
     let rehash = Rehash::begin(view);
-    let (found, _) = member.elsewhere_in_pieces(rehash, |rehash| rehash.go_on(LOOKS_AT_ONCE)).await?;
+    let (found, _) = member.run_steps_on_readers(rehash, |rehash| rehash.go_on(KEYS_PER_STEP)).await?;
     Ok((found != expected).then_some(MemoryDamage { revision, expected, found }.into()))
 }

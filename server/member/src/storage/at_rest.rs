@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 /// The pause between chunks, which limits reads to about 100 MB/s.
-const REST_MS: u64 = 10;
+const PAUSE_MS: u64 = 10;
 const PATH_CHECK_INTERVAL_MS: u64 = 1000;
 
 /// Provides access to a running member's files for corruption checks.
@@ -226,7 +226,7 @@ impl FilesAtRest {
             }
             at += piece.len() as u64;
             take(&piece).map_err(|problem| problem.to_string())?;
-            self.clock.sleep_until(self.clock.now().plus_ms(REST_MS)).await;
+            self.clock.sleep_until(self.clock.now().plus_ms(PAUSE_MS)).await;
         }
     }
 }

@@ -2,7 +2,7 @@
 //! compactions made sparse.
 
 use crate::disk::{Disk, DiskError};
-use crate::readers::{Readers, answering};
+use crate::readers::{Readers, job_with_result};
 use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
 use crate::storage::value_store::{ValueStore, WriteError};
 use detcd_engine::probe;
@@ -92,7 +92,7 @@ pub(crate) async fn clean_up(
 /// Scans the index on the reader threads, a step at a time.
 async fn plan(mut cleanup: Cleanup, readers: &dyn Readers) -> Vec<Rewrite> {
     loop {
-        let (job, done) = answering(move || (cleanup.step(), cleanup));
+        let (job, done) = job_with_result(move || (cleanup.step(), cleanup));
         readers.run(job);
         match done.await {
             Ok((None, rest)) => cleanup = rest,

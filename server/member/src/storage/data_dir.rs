@@ -147,7 +147,7 @@ impl DataDir {
 
     /// Creates the directory if necessary, and locks it.
     pub async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<DataDir, DataDirError> {
-        let new = missing_above(&**disk, dir).await?;
+        let new = missing_ancestors(&**disk, dir).await?;
         disk.create_dir(dir).await.context("create", dir)?;
         // Sync newly created ancestors, because losing one in a crash would lose acknowledged writes.
         for above in new.into_iter().map(parent) {
@@ -396,7 +396,7 @@ async fn sync_ancestor(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
 }
 
 /// Returns the ancestors of `dir` that do not exist yet. The topmost one is assumed to exist.
-async fn missing_above<'a>(disk: &dyn Disk, dir: &'a Path) -> Result<Vec<&'a Path>, DataDirError> {
+async fn missing_ancestors<'a>(disk: &dyn Disk, dir: &'a Path) -> Result<Vec<&'a Path>, DataDirError> {
     let mut missing = Vec::new();
     for above in dir.ancestors().skip(1).filter(|above| above.parent().is_some()) {
         match list(disk, above).await {

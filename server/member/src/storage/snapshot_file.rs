@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The size of one read.
 pub(super) const READ_BYTES: usize = 1024 * 1024;
 /// The number of snapshots to retain.
-const KEPT: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 
 /// Identifies a snapshot, and determines its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -282,7 +282,7 @@ pub async fn set_aside(disk: &dyn Disk, dir: &Path, damaged: SnapshotName) -> Re
 pub async fn keep_two(disk: &dyn Disk, dir: &Path, newest: u64) -> Result<u64, DiskError> {
     let mut counted = list(disk, dir).await?;
     counted.retain(|name| name.index <= newest);
-    let surplus = counted.len().saturating_sub(KEPT);
+    let surplus = counted.len().saturating_sub(RETAINED_SNAPSHOTS);
     for name in &counted[..surplus] {
         let path = name.path(dir);
         disk.remove(&path).await.context("remove", &path)?;

@@ -95,7 +95,7 @@ pub(crate) struct ValueStore {
     resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
     checkpointed_bytes: AtomicU64,
-    /// The memory used by the member's index at the last call to `fit_around`.
+    /// The memory used by the member's index at the last call to `resize_for`.
     index_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,

@@ -36,7 +36,7 @@ impl Service {
         }
         let list = move || diagnostics.host.get().map(|(host, _)| host.other_listeners()).unwrap_or_default();
         let other_listeners = if request.lists_listeners {
-            self.member.elsewhere(list).await.map_err(status)?
+            self.member.run_on_reader(list).await.map_err(status)?
         } else {
             Default::default()
         };

@@ -80,7 +80,7 @@ pub(super) fn is_recovered(found: &Summary) -> bool {
 }
 
 /// Returns the risk of beginning a new history while another member may be running.
-pub(super) fn beside(peers: &[(Url, Peer)]) -> Option<Risk> {
+pub(super) fn running_peer_risk(peers: &[(Url, Peer)]) -> Option<Risk> {
     let remedy = "if it has a quorum or was already recovered, run `detcd recover join` here; otherwise stop it first. --force \
                   skips this check";
     let may_run = peers.iter().any(|(_, peer)| matches!(peer, Peer::Runs(_) | Peer::Unknown(_)));
@@ -130,7 +130,7 @@ pub(super) fn is_member(found: &Summary, clusters: &[&InitialCluster]) -> bool {
 }
 
 /// Returns the risk of setting this directory aside, given how its history compares with each peer's.
-pub(super) fn left_behind(found: &Summary, comparisons: &[Comparison]) -> Option<Risk> {
+pub(super) fn data_loss_risk(found: &Summary, comparisons: &[Comparison]) -> Option<Risk> {
     let first_missing = comparisons
         .iter()
         .filter_map(|it| if let Comparison::Lacks(index) = it { Some(index) } else { None });

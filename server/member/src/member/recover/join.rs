@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const RETRY_MS: u64 = 500;
 
-fn whole_ms(duration: Duration) -> u64 {
+fn duration_ms(duration: Duration) -> u64 {
     duration.as_millis().min(u32::MAX.into()) as u64
 }
 
@@ -71,7 +71,7 @@ impl Recovery<'_> {
             return Err("the configuration names no other member; list them with --initial-cluster".into());
         }
         let none_runs = |peers: &[(Url, Peer)]| !peers.iter().any(|(_, peer)| matches!(peer, Peer::Runs(_)));
-        let deadline = clock.now().plus_ms(whole_ms(timeout));
+        let deadline = clock.now().plus_ms(duration_ms(timeout));
         let mut peers = self.survey(urls.clone()).await;
         if none_runs(&peers) {
             self.host.print(&format!("Waiting up to {timeout:?} for a running member."));
@@ -100,7 +100,7 @@ impl Recovery<'_> {
         {
             self.host.print("Warning: the cluster cannot compare histories with this member, which may have writes that it lacks.");
         }
-        Ok(self.accept(decide::left_behind(found, &comparisons))?)
+        Ok(self.accept(decide::data_loss_risk(found, &comparisons))?)
     }
 
     async fn find_place<'c>(
@@ -136,7 +136,7 @@ impl Recovery<'_> {
         }
         let (nonce, request_timeout_ms) = (self.host.seed(), self.target.engine.request_timeout_ms);
         let applicant = Applicant { peer_urls, nonce, request_timeout_ms };
-        let too_late = deps.clock.sleep_until(deps.clock.now().plus_ms(whole_ms(timeout)));
+        let too_late = deps.clock.sleep_until(deps.clock.now().plus_ms(duration_ms(timeout)));
         tokio::select! {
             biased;
             placed = applicant.apply(&peers, &*deps.transport, &*deps.clock) => Ok(placed),

@@ -89,7 +89,7 @@ impl Recovery<'_> {
             urls_of(saved.iter()).into_iter().partition(|url| self.target.advertised_urls.contains(url));
         let peers = self.survey(&others - &self.other_urls()).await;
         self.print_peers(&peers);
-        match decide::beside(&peers) {
+        match decide::running_peer_risk(&peers) {
             Some(_) if own.is_empty() => {
                 self.host
                     .print("Warning: the backup's cluster is running, and the new one is independent of it.");

@@ -7,7 +7,7 @@ use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec};
 
 /// Metrics of incoming snapshots, labelled by sender ID.
 #[derive(Clone, Debug)]
-pub(super) struct ArrivingMetrics {
+pub(super) struct IncomingMetrics {
     in_flight: IntGaugeVec,
     received: IntCounterVec,
     not_received: IntCounterVec,
@@ -19,17 +19,17 @@ pub(super) struct ArrivingMetrics {
 
 /// Tracks one incoming snapshot. Dropping it without calling `received` counts as a failure.
 #[derive(Debug)]
-pub(crate) struct Arriving {
-    metrics: ArrivingMetrics,
+pub(crate) struct IncomingSnapshot {
+    metrics: IncomingMetrics,
     from: [String; 1],
     began: Stopwatch,
     is_being_applied: bool,
     has_arrived: bool,
 }
 
-impl ArrivingMetrics {
-    pub(super) fn new(names: Names<'_>) -> ArrivingMetrics {
-        ArrivingMetrics {
+impl IncomingMetrics {
+    pub(super) fn new(names: Names<'_>) -> IncomingMetrics {
+        IncomingMetrics {
             in_flight: names.gauges(
                 "etcd_network_snapshot_receive_inflights_total",
                 "Number of snapshots currently being received from a peer.",
@@ -78,15 +78,15 @@ impl ArrivingMetrics {
     }
 
     /// Starts tracking a snapshot when its first chunk arrives.
-    pub(super) fn begin(&self, from: MemberId) -> Arriving {
+    pub(super) fn begin(&self, from: MemberId) -> IncomingSnapshot {
         let from = [from.to_string()];
         self.in_flight.with_label_values(&from).inc();
         let (metrics, began) = (self.clone(), Stopwatch::start());
-        Arriving { metrics, from, began, is_being_applied: false, has_arrived: false }
+        IncomingSnapshot { metrics, from, began, is_being_applied: false, has_arrived: false }
     }
 }
 
-impl Arriving {
+impl IncomingSnapshot {
     /// Counts the bytes of an accepted chunk.
     pub(crate) fn piece(&self, bytes: usize) {
         self.metrics.received_bytes.with_label_values(&self.from).inc_by(bytes as u64);
@@ -105,9 +105,9 @@ impl Arriving {
     }
 }
 
-impl Drop for Arriving {
+impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        let ArrivingMetrics { in_flight, received, not_received, receive, being_applied, .. } = &self.metrics;
+        let IncomingMetrics { in_flight, received, not_received, receive, being_applied, .. } = &self.metrics;
         in_flight.with_label_values(&self.from).dec();
         being_applied.sub(i64::from(self.is_being_applied));
         if self.has_arrived {

@@ -40,20 +40,20 @@ impl Load {
 }
 
 #[derive(Debug)]
-pub(super) struct Heaviest<K> {
+pub(super) struct HeavyHitters<K> {
     /// The load since a name was inserted, and the `floor` at that time.
     entries: BTreeMap<K, (Load, u64)>,
     /// An upper bound on the weight of any evicted name.
     floor: u64,
 }
 
-impl<K> Default for Heaviest<K> {
-    fn default() -> Heaviest<K> {
-        Heaviest { entries: BTreeMap::new(), floor: 0 }
+impl<K> Default for HeavyHitters<K> {
+    fn default() -> HeavyHitters<K> {
+        HeavyHitters { entries: BTreeMap::new(), floor: 0 }
     }
 }
 
-impl<K: Ord> Heaviest<K> {
+impl<K: Ord> HeavyHitters<K> {
     pub(super) fn add(&mut self, name: K, load: &Load) {
         self.entries.entry(name).or_insert((Load::default(), self.floor)).0.add(load);
         if self.entries.len() >= NAMES_MAX {
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn late_heavy_name_is_found_among_many_light_ones() {
-        let (mut table, put) = (Heaviest::default(), Load { puts: 1, ..Load::default() });
+        let (mut table, put) = (HeavyHitters::default(), Load { puts: 1, ..Load::default() });
         for name in 1..200_000 {
             table.add(name % 50_000 + 1, &put);
             if name > 100_000 && name % 50 == 0 {

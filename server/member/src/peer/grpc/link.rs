@@ -20,17 +20,17 @@ pub(super) struct Link {
     is_up: AtomicBool,
     /// The channel for snapshot chunks, to the URL that works, or the reason why none does. It connects on first use.
     bulk: Mutex<Result<Channel, String>>,
-    ups: LineLimit,
-    downs: LineLimit,
+    up_lines: LineLimit,
+    down_lines: LineLimit,
     failures: LineLimit,
 }
 
 impl Link {
     pub(super) fn new(me: MemberId, peer: MemberId, urls: &[String]) -> Link {
-        let (is_up, ups, downs, failures) = Default::default();
+        let (is_up, up_lines, down_lines, failures) = Default::default();
         let urls = urls.join(",");
         let bulk = Mutex::new(Err(format!("not connected to {urls} yet")));
-        Link { me, peer, urls, is_up, bulk, ups, downs, failures }
+        Link { me, peer, urls, is_up, bulk, up_lines, down_lines, failures }
     }
 
     pub(super) fn bulk(&self) -> Result<Channel, String> {
@@ -47,7 +47,7 @@ impl Link {
 
     pub(super) fn up(&self, now: Time) {
         if !self.is_up.swap(true, Ordering::Relaxed)
-            && let Some(left_out) = self.ups.due(now)
+            && let Some(left_out) = self.up_lines.due(now)
         {
             info!(peer_id = %self.peer, address = self.urls, left_out, "peer became active");
         }
@@ -60,7 +60,7 @@ impl Link {
             if self.failures.due_every(now, REPEAT_MS).is_some() {
                 warn!(remote_peer_id = %peer, address, error, "prober detected unhealthy status");
             }
-        } else if let Some(left_out) = self.downs.due(now) {
+        } else if let Some(left_out) = self.down_lines.due(now) {
             warn!(local_member_id = %me, remote_peer_id = %peer, error, "lost TCP streaming connection with remote peer");
             warn!(peer_id = %peer, address, error, left_out, "peer became inactive (message send to peer failed)");
         }

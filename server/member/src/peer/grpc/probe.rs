@@ -48,7 +48,7 @@ impl Probe for PeerService {
                 sighting,
             }));
         };
-        inbox.log_refusal(&mismatch);
+        inbox.log_rejection(&mismatch);
         Err(Status::failed_precondition(mismatch.to_string()))
     }
 }
@@ -183,7 +183,7 @@ impl Prober {
                 response => {
                     let response = response.map(Response::into_inner).unwrap_or_default();
                     inbox.addresses.set_frame_limit(self.peer, (!response.joins_parts).then_some(FRAME_BYTES_MAX));
-                    inbox.addresses.note_answer(self.peer, number, response.process);
+                    inbox.addresses.note_ping_response(self.peer, number, response.process);
                     Ok(response)
                 }
             },

@@ -20,7 +20,7 @@ const LAST_FRAMES_MS: u64 = 1000;
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 1000;
 /// How long a stream to a non-member stays open.
-const STRANGER_MS: u64 = 10_000;
+const NON_MEMBER_STREAM_MS: u64 = 10_000;
 
 /// The stream of frames to one member. It reconnects after every failure.
 pub(super) struct PeerStream {
@@ -155,7 +155,7 @@ impl PeerStream {
 }
 
 /// Sends messages to a non-member for a short time: either it becomes a member, or there is little to send.
-pub(super) async fn stream_to_stranger(
+pub(super) async fn stream_to_non_member(
     urls: Vec<String>,
     messages: Outbox,
     prober: Prober,
@@ -174,7 +174,7 @@ pub(super) async fn stream_to_stranger(
     tokio::select! {
         biased;
         () = inbox.closed() => {}
-        () = clock.sleep_until(clock.now().plus_ms(STRANGER_MS)) => {}
+        () = clock.sleep_until(clock.now().plus_ms(NON_MEMBER_STREAM_MS)) => {}
         () = telling => {}
     }
 }

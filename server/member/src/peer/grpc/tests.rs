@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::RealClock;
-use crate::clock::tests::{Hasty, Standing, in_time};
+use crate::clock::tests::{FastClock, Standing, in_time};
 use crate::peer::Delivered;
 use crate::peer::pb::PingRequest;
 use crate::peer::pb::peer_server::PeerServer;
@@ -248,7 +248,7 @@ impl Dial for Unanswered {
 
 #[tokio::test]
 async fn dial_backoff_doubles_up_to_one_second() {
-    let (clock, (dialed, mut attempts)) = (Hasty::default(), mpsc::unbounded_channel());
+    let (clock, (dialed, mut attempts)) = (FastClock::default(), mpsc::unbounded_channel());
     let (transport, _told) = transport_by(Arc::new(clock.clone()), Arc::new(Unanswered(dialed)));
     transport.set_members(&[member(2, &[DEAD])]);
     for expected_ms in [0, 50, 150, 350, 750, 1550, 2550, 3550] {
@@ -307,7 +307,7 @@ async fn only_prompt_refusal_without_subscription_reports_process_gone() {
         (vec![TimedOut, ConnectionRefused], false, None),
         (vec![Other], false, None),
     ] {
-        let ((mut inbox, told), clock) = (inbox(1, &[member(2, &[DEAD])]), Hasty::default());
+        let ((mut inbox, told), clock) = (inbox(1, &[member(2, &[DEAD])]), FastClock::default());
         inbox.clock = Arc::new(clock.clone());
         let (queue, _messages) = mpsc::channel(1);
         assert!(!is_subscribed || inbox.addresses.subscribe(MemberId(2), Incarnation(1), queue));
@@ -324,10 +324,10 @@ async fn dials_to_non_members_are_limited_and_deduplicated() {
     let (dialed, mut attempts) = mpsc::unbounded_channel();
     let (transport, _told) = transport_by(Arc::new(Standing::default()), Arc::new(Unanswered(dialed)));
     let inbox = transport.peers().inbox.clone().expect("it is attached");
-    let mut attempts_to_answer = async |strangers: Vec<u64>| {
+    let mut attempts_to_answer = async |non_members: Vec<u64>| {
         // Let the tasks of dropped attempts exit.
         tokio::task::yield_now().await;
-        for id in strangers {
+        for id in non_members {
             inbox.addresses.note(MemberId(id), vec![DEAD.to_owned()]);
             transport.send(message(1, id, 0));
         }
@@ -336,7 +336,7 @@ async fn dials_to_non_members_are_limited_and_deduplicated() {
     };
     let first = attempts_to_answer(vec![2, 2, 2]).await;
     let others = attempts_to_answer((2..30).collect()).await;
-    assert_eq!((first.len(), others.len()), (1, STRANGERS_MAX - 1));
+    assert_eq!((first.len(), others.len()), (1, NON_MEMBERS_MAX - 1));
     drop(first);
     assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "only one slot was freed");
 }

@@ -23,9 +23,9 @@ use crate::clock::Clock;
 use crate::disk::{Disk, DiskError};
 use crate::failure::{MemberError, NoRoomForIndex};
 use crate::line_limit::LineLimit;
-use crate::metrics::{Arriving, PeerMetrics};
+use crate::metrics::{IncomingSnapshot, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
-use crate::query::{Fate, Query};
+use crate::query::{InstallOutcome, Query};
 use crate::storage::markers::Marker;
 use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
@@ -48,7 +48,7 @@ pub(super) const IDLE_TIMEOUT_MS: u64 = 60_000;
 
 /// After this long without a chunk, any other snapshot that the engine admits may replace the transfer. A
 /// live sender retries after 5 s.
-pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
+pub(super) const PREEMPTIBLE_AFTER_MS: u64 = 10_000;
 
 /// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this plus the
 /// resume revision. Earlier releases respond with their usual offset, which is smaller.
@@ -90,7 +90,7 @@ pub(crate) struct Receiver {
     /// The last completed snapshot and its length, kept in case its final acknowledgement was lost.
     finished: Option<(MemberId, SnapshotMeta, u64)>,
     /// The announcement of a chunk that was acknowledged early and then failed.
-    owed_refusal: Option<PeerMessage>,
+    pending_rejection: Option<PeerMessage>,
     refusals: LineLimit,
 }
 
@@ -111,7 +111,7 @@ struct Incoming {
     received_bytes: u64,
     /// When the last chunk arrived.
     heard_at: Time,
-    measured: Arriving,
+    measured: IncomingSnapshot,
 }
 
 impl Incoming {
@@ -120,12 +120,12 @@ impl Incoming {
     }
 
     fn supersedes(&self, term: u64, meta: &SnapshotMeta, now: Time) -> bool {
-        let is_alive = now.ms_since(self.heard_at) < YIELDS_AFTER_MS;
+        let is_alive = now.ms_since(self.heard_at) < PREEMPTIBLE_AFTER_MS;
         is_alive && (self.term, self.meta.index) > (term, meta.index)
     }
 }
 
-const REFUSAL: SnapshotAck = SnapshotAck { offset: 0, refused: true };
+const REJECTION: SnapshotAck = SnapshotAck { offset: 0, refused: true };
 
 /// Why a chunk was not accepted.
 enum ChunkError {
@@ -160,7 +160,7 @@ impl Receiver {
             current: None,
             begun: 0,
             finished: None,
-            owed_refusal: None,
+            pending_rejection: None,
             refusals: LineLimit::new(),
         }
     }
@@ -178,8 +178,8 @@ impl Receiver {
         chunk: SnapshotChunk,
         acknowledge: impl FnOnce(SnapshotAck),
     ) {
-        if self.owed_refusal.take_if(|owed| *owed == message).is_some() {
-            return acknowledge(REFUSAL);
+        if self.pending_rejection.take_if(|owed| *owed == message).is_some() {
+            return acknowledge(REJECTION);
         }
         let is_next = matches!((&self.current, &message.body), (Some(incoming), PeerBody::Raft(raft))
             if chunk.offset == incoming.received_bytes
@@ -188,7 +188,7 @@ impl Receiver {
             return acknowledge(self.take(message, chunk).await);
         }
         acknowledge(SnapshotAck { offset: chunk.offset + chunk.piece.len() as u64, refused: false });
-        self.owed_refusal = self.take(message.clone(), chunk).await.refused.then_some(message);
+        self.pending_rejection = self.take(message.clone(), chunk).await.refused.then_some(message);
     }
 
     /// Accepts a chunk if it is the next one, and acknowledges with the offset received so far.
@@ -213,7 +213,7 @@ impl Receiver {
             // The send fails only if the member is already stopping.
             ChunkError::Disk(error) => drop(self.config.failed.send(error.into())),
         }
-        REFUSAL
+        REJECTION
     }
 
     async fn try_take(&mut self, message: PeerMessage, chunk: SnapshotChunk) -> Result<u64, ChunkError> {
@@ -245,12 +245,12 @@ impl Receiver {
         }
         // I18
         if !arrives {
-            self.may_come(&message).await?;
+            self.request_admission(&message).await?;
             if self.config.restarts.as_mut().is_some_and(|restarts| restarts.declines_snapshot(now)) {
                 self.report_commit_index(&message, term, &meta);
                 return Err("this member has just fetched the state, and asks for the log instead".into());
             }
-            self.give_up().await?;
+            self.abort().await?;
             self.begin(from, term, meta).await?;
         }
         let incoming = self.current.as_mut().expect("it arrives, or has just begun");
@@ -299,14 +299,14 @@ impl Receiver {
     }
 
     /// Asks the engine to admit the snapshot, because only it knows the current leader and its incarnation.
-    async fn may_come(&mut self, announcement: &PeerMessage) -> Result<(), ChunkError> {
+    async fn request_admission(&mut self, announcement: &PeerMessage) -> Result<(), ChunkError> {
         let (answer, answered) = oneshot::channel();
         let query = Query::AdmitSnapshot { announcement: announcement.clone(), answer };
         let asked = self.config.queries.send(query).await;
         asked.map_err(|_| "the member is stopping")?;
-        let may_come = answered.await.map_err(|_| "the member is stopping")?;
-        probe!("snapshot_not_admitted", may_come.is_err());
-        Ok(may_come?)
+        let admission = answered.await.map_err(|_| "the member is stopping")?;
+        probe!("snapshot_not_admitted", admission.is_err());
+        Ok(admission?)
     }
 
     async fn begin(&mut self, from: MemberId, term: u64, meta: SnapshotMeta) -> Result<(), DiskError> {
@@ -397,9 +397,9 @@ impl Receiver {
         let asked = self.config.queries.send(Query::InstallSnapshot { received, file, name, answer }).await;
         asked.map_err(|_| "the member is stopping")?;
         match answered.await.map_err(|_| "the member is stopping")? {
-            Fate::Installed => {}
-            Fate::NotNeeded(file) => file.discard().await?,
-            Fate::Refused(file) => {
+            InstallOutcome::Installed => {}
+            InstallOutcome::NotNeeded(file) => file.discard().await?,
+            InstallOutcome::Refused(file) => {
                 file.discard().await?;
                 probe!("snapshot_refused_whole");
                 return Err(ChunkError::RefusedByEngine);
@@ -413,11 +413,11 @@ impl Receiver {
     /// Ends the current transfer, and makes the next one start from the beginning.
     async fn discard(&mut self) -> Result<(), DiskError> {
         self.config.store.forget_received();
-        self.give_up().await
+        self.abort().await
     }
 
     /// Ends the current transfer. The next one can use its finished value files.
-    async fn give_up(&mut self) -> Result<(), DiskError> {
+    async fn abort(&mut self) -> Result<(), DiskError> {
         match self.current.take() {
             Some(incoming) => incoming.file.discard().await,
             // A disk that filled up during `hand_over` leaves the manifest's temporary file.
@@ -427,7 +427,7 @@ impl Receiver {
 
     /// Aborts transfer `number` if it has been idle for too long. Returns when to check again if it is still
     /// running.
-    async fn give_up_if_idle(&mut self, number: u64) -> Option<Time> {
+    async fn abort_if_idle(&mut self, number: u64) -> Option<Time> {
         let incoming = self.current.as_ref().filter(|incoming| incoming.number == number)?;
         let (from, index) = (incoming.from, incoming.meta.index);
         let silent_until = incoming.heard_at.plus_ms(IDLE_TIMEOUT_MS);
@@ -439,7 +439,7 @@ impl Receiver {
         }
         tracing::warn!(member = %from, index, "aborted an incoming snapshot: no chunk received for a minute");
         probe!("snapshot_given_up");
-        if let Err(error) = self.give_up().await {
+        if let Err(error) = self.abort().await {
             // The send fails only if the member is already stopping.
             drop(self.config.failed.send(error.into()));
         }
@@ -448,12 +448,12 @@ impl Receiver {
 }
 
 /// Aborts transfer `number` if no chunk arrives for too long. Returns once the transfer has ended.
-pub(crate) async fn give_up_when_idle(receiver: Weak<Mutex<Receiver>>, clock: Arc<dyn Clock>, number: u64) {
+pub(crate) async fn abort_when_idle(receiver: Weak<Mutex<Receiver>>, clock: Arc<dyn Clock>, number: u64) {
     let mut look_at = clock.now().plus_ms(IDLE_TIMEOUT_MS);
     loop {
         clock.sleep_until(look_at).await;
         let Some(receiver) = receiver.upgrade() else { return };
-        match receiver.lock().await.give_up_if_idle(number).await {
+        match receiver.lock().await.abort_if_idle(number).await {
             Some(later) => look_at = later,
             None => return,
         }

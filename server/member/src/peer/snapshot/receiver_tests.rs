@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::RealClock;
-use crate::clock::tests::Hasty;
+use crate::clock::tests::FastClock;
 use crate::disk::real::RealDisk;
 use crate::metrics::Metrics;
 use detcd_engine::ids::Incarnation;
@@ -52,9 +52,9 @@ async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics)
                 assert!(measured(&metrics).contains(&is_told), "{:?}", measured(&metrics));
                 let fate = if takes {
                     file.name(name).await.expect("a disk that works");
-                    Fate::Installed
+                    InstallOutcome::Installed
                 } else {
-                    Fate::Refused(file)
+                    InstallOutcome::Refused(file)
                 };
                 answer.send(fate).expect("the caller waits");
             }
@@ -117,20 +117,20 @@ fn snapshot_file_is_renamed_if_installed_and_removed_otherwise() {
     let of = |name: &str| format!("etcd_network_snapshot_receive_{name}{{From=\"7\"}} 1");
     let saved = "etcd_snap_db_save_total_duration_seconds_count 1".to_owned();
     assert_eq!(measured, [of("success"), of("total_duration_seconds_count"), saved.clone()]);
-    assert_eq!(deliver(|length| length, false), (REFUSAL, Vec::new(), vec![of("failures"), saved]));
+    assert_eq!(deliver(|length| length, false), (REJECTION, Vec::new(), vec![of("failures"), saved]));
 }
 
 #[test]
 fn oversized_snapshot_is_rejected_and_removed() {
     let failures = "etcd_network_snapshot_receive_failures{From=\"7\"} 1".to_owned();
-    assert_eq!(deliver(|length| length - 1, true), (REFUSAL, Vec::new(), vec![failures]));
+    assert_eq!(deliver(|length| length - 1, true), (REJECTION, Vec::new(), vec![failures]));
 }
 
 /// A receiver whose engine admits every snapshot. `taken` counts the complete snapshots offered to the
 /// engine.
 struct Receiving {
     receiver: Receiver,
-    clock: Hasty,
+    clock: FastClock,
     taken: Arc<AtomicU64>,
     bytes: Vec<u8>,
     meta: SnapshotMeta,
@@ -139,7 +139,7 @@ struct Receiving {
 
 impl Receiving {
     fn starting() -> Receiving {
-        let (dir, metrics, clock) = (TempDir::new().expect("a directory"), Metrics::new(), Hasty::default());
+        let (dir, metrics, clock) = (TempDir::new().expect("a directory"), Metrics::new(), FastClock::default());
         let ((queries, mut asked), taken) = (mpsc::channel(1), Arc::<AtomicU64>::default());
         let told = Arc::clone(&taken);
         tokio::spawn(async move {
@@ -152,7 +152,7 @@ impl Receiving {
                     Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
                     Query::InstallSnapshot { file, answer, .. } => {
                         told.fetch_add(1, Ordering::Relaxed);
-                        answer.send(Fate::NotNeeded(file)).expect("the caller waits");
+                        answer.send(InstallOutcome::NotNeeded(file)).expect("the caller waits");
                     }
                 }
             }
@@ -224,7 +224,7 @@ async fn idle_transfer_does_not_block_others() {
     let mut receiving = Receiving::starting();
     for place in 0..3 {
         assert_eq!(receiving.take((9, 5), place..place + 1).await, Some(place + 1));
-        receiving.clock.pass(YIELDS_AFTER_MS - 1);
+        receiving.clock.pass(PREEMPTIBLE_AFTER_MS - 1);
         assert_eq!(receiving.take((8, 5), 0..1).await, None, "the other transfer is still active");
     }
     receiving.clock.pass(1);
@@ -240,13 +240,13 @@ async fn slow_transfer_is_aborted_only_when_idle() {
         assert_eq!(receiving.take((8, 1), place..place + 1).await, Some(place + 1));
         receiving.clock.pass(IDLE_TIMEOUT_MS - 1);
         let number = receiving.receiver.arriving().expect("a transfer is in progress");
-        let look_at = receiving.receiver.give_up_if_idle(number).await;
+        let look_at = receiving.receiver.abort_if_idle(number).await;
         assert_eq!(look_at, Some(receiving.clock.now().plus_ms(1)));
     }
     receiving.clock.pass(1);
     let number = receiving.receiver.arriving().expect("a transfer is in progress");
-    assert_eq!(receiving.receiver.give_up_if_idle(number + 1).await, None, "no such transfer");
+    assert_eq!(receiving.receiver.abort_if_idle(number + 1).await, None, "no such transfer");
     assert_eq!(receiving.receiver.arriving(), Some(number));
-    assert_eq!(receiving.receiver.give_up_if_idle(number).await, None);
+    assert_eq!(receiving.receiver.abort_if_idle(number).await, None);
     assert_eq!(receiving.receiver.arriving(), None);
 }

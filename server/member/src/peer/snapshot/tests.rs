@@ -1,9 +1,9 @@
 //! Tests of how the snapshot sender handles lost and unexpected acknowledgements.
 
-use super::receiver::{IDLE_TIMEOUT_MS, YIELDS_AFTER_MS};
+use super::receiver::{IDLE_TIMEOUT_MS, PREEMPTIBLE_AFTER_MS};
 use super::*;
 use crate::clock::BoxFuture;
-use crate::clock::tests::{Hasty, in_time};
+use crate::clock::tests::{FastClock, in_time};
 use crate::metrics::Metrics;
 use crate::peer::PeerInbox;
 use crate::storage::value_store::{Caching, ValueStore};
@@ -38,7 +38,7 @@ struct FaultyTransport {
     /// The faults to inject, by send attempt. All other attempts succeed.
     fates: Vec<(usize, Fate)>,
     received: Mutex<Received>,
-    clock: Hasty,
+    clock: FastClock,
 }
 
 #[derive(Debug, Default)]
@@ -151,7 +151,7 @@ async fn transfer_is_aborted_if_unacknowledged_or_rejected() {
         assert_eq!((has_arrived, at.len()), (false, 1 + ATTEMPTS_MAX as usize), "{fate:?}");
         // The receiver's timeouts exceed both each wait and their total.
         let waits = at.windows(2).skip(1).map(|two| two[1].ms_since(two[0]));
-        assert!(waits.clone().all(|ms| (RETRY_MS..YIELDS_AFTER_MS).contains(&ms)), "{at:?}");
+        assert!(waits.clone().all(|ms| (RETRY_MS..PREEMPTIBLE_AFTER_MS).contains(&ms)), "{at:?}");
         assert!(waits.sum::<u64>() < IDLE_TIMEOUT_MS, "{at:?}");
     }
     for fate in [Fate::Refused, Fate::BadOffset] {

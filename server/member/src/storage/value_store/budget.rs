@@ -42,7 +42,7 @@ impl ValueStore {
     }
 
     /// Resizes the account and the cache for the state's current memory use. Called about twice a second.
-    pub(crate) fn fit_around(&self, state: &State) {
+    pub(crate) fn resize_for(&self, state: &State) {
         let (index_bytes, buffered_bytes) = (used_index_bytes(state), state.values().buffered_bytes());
         self.memory.set_capacity(self.limits().account_bytes(index_bytes, buffered_bytes));
         self.index_bytes.store(index_bytes, Ordering::Relaxed);

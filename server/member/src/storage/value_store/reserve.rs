@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 const PREFIX: &str = "reserve-";
 /// No reserve is kept while this much, and four times the reserve, is free.
-const ROOMY_BYTES: u64 = 1 << 30;
+const AMPLE_FREE_BYTES: u64 = 1 << 30;
 /// The WAL varies by this much between checkpoints.
 const WAL_GROWTH_BYTES: u64 = 2 * crate::storage::wal::SEGMENT_BYTES;
 const FILES_MAX: u64 = 1024;
@@ -87,7 +87,7 @@ impl Reserve {
         let capacity_bytes = free_bytes
             .map(|free_bytes| free_bytes.saturating_add(files_bytes).saturating_sub(WAL_GROWTH_BYTES));
         self.capacity_bytes.store(capacity_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
-        let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < ROOMY_BYTES + 4 * needed_bytes);
+        let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < AMPLE_FREE_BYTES + 4 * needed_bytes);
         if is_filling {
             needed_bytes += self.manifest_bytes().await;
         }

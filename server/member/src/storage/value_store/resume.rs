@@ -13,7 +13,7 @@ use detcd_engine::time::Time;
 use std::sync::Arc;
 
 /// The files expire if the member has a leader and receives no snapshot for this long.
-const KEPT_MS: u64 = 15_000;
+const EXPIRY_MS: u64 = 15_000;
 
 /// The files that have receipts.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Resumable {
         if !has_leader || Arc::strong_count(&self.transfers) > 1 {
             self.idle_since = None;
         }
-        if is_disk_full || now.ms_since(*self.idle_since.get_or_insert(now)) >= KEPT_MS {
+        if is_disk_full || now.ms_since(*self.idle_since.get_or_insert(now)) >= EXPIRY_MS {
             self.files.clear();
         }
     }

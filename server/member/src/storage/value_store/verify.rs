@@ -84,7 +84,7 @@ impl ValueStore {
 
     /// Whether the newest manifest names an index run that is not on disk, or one of these runs or value
     /// files.
-    pub(crate) async fn names_lost_file(
+    pub(crate) async fn references_lost_file(
         &self,
         corrupt: &[PathBuf],
         value_files: &BTreeSet<u64>,

@@ -4,7 +4,7 @@
 //! The WAL has no index on disk. Instead, the writer and recovery record *spans*: runs of complete, durable
 //! records.
 
-use super::{WalConfig, begins_by, segment_path};
+use super::{WalConfig, starts_at_or_before, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use crate::storage::pending_reads::PendingReads;
 use detcd_engine::raft::{LogRead, LogRecord};
@@ -188,7 +188,7 @@ impl WalReader {
 
     async fn check_spans(&self, config: &WalConfig, segment: u64, spans: Vec<Span>) -> Result<(), DiskError> {
         let checked = async {
-            if !begins_by(&*self.disk, config, segment, u64::MAX).await? {
+            if !starts_at_or_before(&*self.disk, config, segment, u64::MAX).await? {
                 return Err(corrupt("the header is corrupt"))
                     .context("read", &segment_path(&self.dir, segment));
             }

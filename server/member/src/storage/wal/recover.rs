@@ -1,6 +1,6 @@
 //! WAL recovery at startup.
 
-use super::{Markers, Segment, Spans, Wal, WalConfig, begins_by, segment_numbers, segment_path};
+use super::{Markers, Segment, Spans, Wal, WalConfig, starts_at_or_before, segment_numbers, segment_path};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
@@ -135,7 +135,7 @@ pub(crate) async fn open_with(
         let next =
             numbers.windows(2).position(|pair| segment_path(&config.dir, pair[0]) == path).map(|at| at + 1);
         match next {
-            Some(next) if is_corrupt && begins_by(&**disk, &config, numbers[next], obsolete).await? => {
+            Some(next) if is_corrupt && starts_at_or_before(&**disk, &config, numbers[next], obsolete).await? => {
                 first = next
             }
             _ => return Err(OpenError::Segment { path, cause }),
@@ -189,7 +189,7 @@ async fn open_segments(
     // may have failed. After a failed sync, the page cache treats the data as clean and another sync proves
     // nothing. So write the data again, with zeros over any torn write, and then sync.
     if newest.synced_bytes < newest.written_to {
-        newest.write_again(&*file).await.context("write", &path)?;
+        newest.rewrite_tail(&*file).await.context("write", &path)?;
     }
     file.sync_data().await.context("sync", &path)?;
     file.done_reading().await.context("drop cached pages of", &path)?;
@@ -246,7 +246,7 @@ impl Newest {
         }
     }
 
-    async fn write_again(&self, file: &dyn File) -> io::Result<()> {
+    async fn rewrite_tail(&self, file: &dyn File) -> io::Result<()> {
         let mut piece = self.doubtful.clone();
         let mut at = self.synced_bytes;
         while at < self.written_to {

@@ -3,7 +3,7 @@
 use super::marker::{Markers, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
 use super::{
-    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, begins_by, header, list_segments,
+    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, starts_at_or_before, header, list_segments,
     make_file, segment_numbers, segment_path,
 };
 use crate::disk::{Context, Disk, DiskError, read_around_errors};
@@ -31,7 +31,7 @@ pub(crate) enum OldSegments {
 async fn list_after(disk: &dyn Disk, config: &WalConfig, covered: u64) -> Result<Vec<u64>, DiskError> {
     let mut numbers = list_segments(disk, config).await?;
     let mut first = numbers.len().saturating_sub(1);
-    while first > 0 && !begins_by(disk, config, numbers[first], covered).await? {
+    while first > 0 && !starts_at_or_before(disk, config, numbers[first], covered).await? {
         first -= 1;
     }
     Ok(numbers.split_off(first))

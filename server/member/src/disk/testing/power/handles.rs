@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 
-type Answer<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
+type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
 #[derive(Clone, Debug)]
 pub(super) struct PowerDisk {
@@ -24,7 +24,7 @@ impl PowerDisk {
         verb: &str,
         path: &Path,
         does: impl FnOnce(&mut State) -> io::Result<T>,
-    ) -> Answer<T> {
+    ) -> IoFuture<T> {
         let done = self.admits(verb, path).and_then(|mut state| does(&mut state));
         let machine = self.machine.clone();
         Box::pin(async move {
@@ -53,7 +53,7 @@ impl PowerDisk {
     }
 
     /// Like `call`, but takes effect only on completion, so the power can fail before then.
-    fn sync(&self, does: impl FnOnce(&mut State) + Send + 'static) -> Answer<()> {
+    fn sync(&self, does: impl FnOnce(&mut State) + Send + 'static) -> IoFuture<()> {
         let machine = self.machine.clone();
         Box::pin(async move {
             for _ in 0..5 {
@@ -81,14 +81,14 @@ impl Drop for Locked {
 }
 
 impl Disk for PowerDisk {
-    fn create_dir(&self, path: &Path) -> Answer<()> {
+    fn create_dir(&self, path: &Path) -> IoFuture<()> {
         self.call("create directory", path, |state| {
             state.create_dir(path);
             Ok(())
         })
     }
 
-    fn lock(&self, dir: &Path) -> Answer<DirLock> {
+    fn lock(&self, dir: &Path) -> IoFuture<DirLock> {
         self.call("lock", dir, |state| {
             state.find(dir)?;
             let is_free = state.locked.insert(dir.to_owned());
@@ -97,12 +97,12 @@ impl Disk for PowerDisk {
         })
     }
 
-    fn list(&self, dir: &Path) -> Answer<Vec<String>> {
+    fn list(&self, dir: &Path) -> IoFuture<Vec<String>> {
         self.call("list", dir, |state| Ok(state.nodes[state.find(dir)?].names.keys().cloned().collect()))
     }
 
     /// Replaces an existing file with an empty one.
-    fn create(&self, path: &Path) -> Answer<Arc<dyn File>> {
+    fn create(&self, path: &Path) -> IoFuture<Arc<dyn File>> {
         self.call("create", path, |state| {
             let node = state.add(Node::default());
             let (dir, name) = state.place(path)?;
@@ -111,11 +111,11 @@ impl Disk for PowerDisk {
         })
     }
 
-    fn open(&self, path: &Path) -> Answer<Arc<dyn File>> {
+    fn open(&self, path: &Path) -> IoFuture<Arc<dyn File>> {
         self.call("open", path, |state| Ok(self.file(path, state.find(path)?)))
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> Answer<()> {
+    fn rename(&self, from: &Path, to: &Path) -> IoFuture<()> {
         assert_eq!(from.parent(), to.parent(), "a rename is within a directory");
         self.call("rename", from, |state| {
             let node = state.find(from)?;
@@ -125,7 +125,7 @@ impl Disk for PowerDisk {
         })
     }
 
-    fn remove(&self, path: &Path) -> Answer<()> {
+    fn remove(&self, path: &Path) -> IoFuture<()> {
         self.call("remove", path, |state| {
             if state.find(path).is_ok() {
                 let (dir, name) = state.place(path)?;
@@ -135,7 +135,7 @@ impl Disk for PowerDisk {
         })
     }
 
-    fn sync_dir(&self, dir: &Path) -> Answer<()> {
+    fn sync_dir(&self, dir: &Path) -> IoFuture<()> {
         let begun = self.admits("sync", dir).and_then(|state| {
             let dir = state.find(dir)?;
             Ok((dir, state.nodes[dir].renamings.len()))
@@ -165,13 +165,13 @@ struct PowerFile {
 }
 
 impl PowerFile {
-    fn call<T: Send + 'static>(&self, verb: &str, does: impl FnOnce(&mut Node) -> T) -> Answer<T> {
+    fn call<T: Send + 'static>(&self, verb: &str, does: impl FnOnce(&mut Node) -> T) -> IoFuture<T> {
         self.disk.call(verb, &self.path, |state| Ok(does(&mut state.nodes[self.node])))
     }
 }
 
 impl File for PowerFile {
-    fn write_at(&self, offset: u64, bytes: Vec<u8>) -> Answer<()> {
+    fn write_at(&self, offset: u64, bytes: Vec<u8>) -> IoFuture<()> {
         self.disk.call("write", &self.path, |state| {
             state.has_room(self.node, offset as usize + bytes.len())?;
             state.writes += 1;
@@ -180,12 +180,12 @@ impl File for PowerFile {
         })
     }
 
-    fn read_at(&self, offset: u64, length: usize) -> Answer<Vec<u8>> {
+    fn read_at(&self, offset: u64, length: usize) -> IoFuture<Vec<u8>> {
         self.call("read", |node| node.bytes.iter().skip(offset as usize).take(length).copied().collect())
     }
 
     /// A failed sync leaves its data in the cache but marks it clean, so later syncs do not write it.
-    fn sync_data(&self) -> Answer<()> {
+    fn sync_data(&self) -> IoFuture<()> {
         let node = self.node;
         let begun =
             self.disk.admits("sync", &self.path).map(|state| (state.writes, state.nodes[node].bytes.clone()));
@@ -205,7 +205,7 @@ impl File for PowerFile {
         }
     }
 
-    fn preallocate(&self, length: u64) -> Answer<()> {
+    fn preallocate(&self, length: u64) -> IoFuture<()> {
         self.disk.call("allocate space for", &self.path, |state| {
             state.has_room(self.node, length as usize)?;
             state.nodes[self.node].bytes.resize(length as usize, 0);
@@ -213,7 +213,7 @@ impl File for PowerFile {
         })
     }
 
-    fn length(&self) -> Answer<u64> {
+    fn length(&self) -> IoFuture<u64> {
         self.call("measure", |node| node.bytes.len() as u64)
     }
 }
