@@ -308,7 +308,7 @@ impl Cutover {
             Step::CatchUp if is_forward => Step::Fence,
             Step::Fence | Step::Close => Step::Drain,
             Step::Drain if !is_forward => Step::Release,
-            Step::CatchUp | Step::Drain => record.expect("the review comes first"),
+            Step::CatchUp | Step::Drain => record.expect("the review precedes this step"),
             Step::Record(record) => {
                 self.record = Some(record);
                 if is_forward { Step::Stop } else { Step::Close }

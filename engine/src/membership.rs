@@ -143,7 +143,7 @@ impl InitialCluster {
     #[doc(hidden)]
     #[must_use]
     pub fn with_witness(mut self, id: MemberId) -> InitialCluster {
-        let member = self.members.remove(&id).expect("the witness is a founder");
+        let member = self.members.remove(&id).expect("the witness is an initial member");
         self.members.insert(id.to_witness(), Member { id: id.to_witness(), ..member });
         InitialCluster { id: cluster_id(self.members.keys().copied()), ..self }
     }

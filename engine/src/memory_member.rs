@@ -163,7 +163,7 @@ impl MemoryMember {
     pub fn receive(&mut self, now: Time, message: &PeerMessage) {
         let Config { member, cluster, .. } = self.config;
         let bytes = frame::encode(message, cluster).into();
-        let decoded = frame::decode(bytes, cluster, member).expect("a member's own frame");
+        let decoded = frame::decode(bytes, cluster, member).expect("a member encoded the frame");
         assert_eq!(decoded, *message, "a message survives its frame");
         self.step(now, Input::Peer(decoded));
     }
@@ -211,7 +211,7 @@ impl MemoryMember {
         let members = addresses(self.running().state().members().values());
         assert_eq!(self.reached, members, "the transport is told whom to reach");
         for verdict in effects.received.drain(..) {
-            let (index, bytes) = self.arrived.pop_front().expect("one for each that arrived");
+            let (index, bytes) = self.arrived.pop_front().expect("each verdict has a received snapshot");
             if verdict == SnapshotVerdict::Installed {
                 self.disk.keep_snapshot(index, bytes);
             }

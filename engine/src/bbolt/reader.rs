@@ -27,7 +27,7 @@ impl Source for &[u8] {
     type Error = std::convert::Infallible;
 
     fn read(&mut self, offset: u64, bytes: usize) -> Result<Vec<u8>, Self::Error> {
-        let start = usize::try_from(offset).expect("it is within the slice");
+        let start = usize::try_from(offset).expect("the offset is within the slice");
         Ok(self[start..start + bytes].to_vec())
     }
 }

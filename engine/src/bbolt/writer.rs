@@ -225,7 +225,7 @@ pub fn write_root(pages: &mut Pages, buckets: &[(&[u8], u64)]) -> u64 {
 
 /// Encodes the two meta pages that begin a file. `page_count` includes them.
 pub fn meta_pages(root: u64, page_count: u64) -> Vec<u8> {
-    let page_bytes = u32::try_from(PAGE_BYTES).expect("a few thousand");
+    let page_bytes = u32::try_from(PAGE_BYTES).expect("the page size fits in a u32");
     let mut out = Vec::with_capacity(2 * PAGE_BYTES);
     // The first meta page is the newer one, as in the files that bbolt copies.
     for (page, txid) in [(0, 2), (1, 1)] {

@@ -67,7 +67,7 @@ pub(super) fn decode_refusal(from: &mut Decoder) -> Result<LeaderRefusal, Decode
 
 /// Encodes a list of peer or client URLs, for commands and snapshots.
 pub(crate) fn put_urls(out: &mut impl Encode, urls: &[String]) {
-    out.put_u32_field(u32::try_from(urls.len()).expect("a few urls"));
+    out.put_u32_field(u32::try_from(urls.len()).expect("a member has fewer than 2^32 URLs"));
     for url in urls {
         out.put_bytes_field(url.as_bytes());
     }

@@ -71,7 +71,7 @@ fn parents<T: Item>(children: Vec<Part<T>>) -> Vec<Part<T>> {
         while inner.children.len() < inner_max()
             && let Some(Part { node, summary, separator }) = children.next()
         {
-            inner.separators.push(separator.expect("only the first node of all has none before it"));
+            inner.separators.push(separator.expect("only the first node lacks a separator"));
             inner.children.push(node);
             inner.summaries.push(summary);
         }

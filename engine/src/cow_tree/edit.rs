@@ -239,7 +239,7 @@ fn modify_each_in<T: Item>(
 fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summary) {
     match Arc::make_mut(node) {
         Node::Leaf(items) => {
-            let at = find(items, key).expect("the key was found a moment ago");
+            let at = find(items, key).expect("the key was just found");
             let removed = items.remove(at);
             let summary = removed.summary();
             (removed, summary)

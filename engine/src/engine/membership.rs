@@ -67,7 +67,7 @@ impl Engine {
             if !self.raft.can_change_members() {
                 return;
             }
-            let proposal = command::decode(bytes.clone()).expect("it was read before, or written here");
+            let proposal = command::decode(bytes.clone()).expect("the command was validated or encoded here");
             match self.decide_change(&proposal.command) {
                 Verdict::Propose => {
                     let mut entry = EntryBuilder::new(self.entry_format(), bytes.len() + 4);
@@ -259,7 +259,7 @@ impl Engine {
         // The entry may never arrive, so also reply to the pending requests for this member's removal.
         let removal = MembershipChange::Remove(self.config.member);
         for (id, command) in self.pending.membership_changes() {
-            let proposal = command::decode(command).expect("a command of this member's own");
+            let proposal = command::decode(command).expect("this member encoded the command");
             if matches!(proposal.command, Command::Membership(change, _) if change == removal) {
                 let mut left = self.state.members().clone();
                 left.remove(&self.config.member);

@@ -170,7 +170,7 @@ impl Pending {
     pub(super) fn take_command(&mut self, number: u64) -> Option<RequestId> {
         let counter = self.commands.remove(&number)?;
         let waiting = self.by_counter.get(&counter);
-        Some(waiting.expect("a request that no longer waits leaves no command behind").id)
+        Some(waiting.expect("every tracked command has a pending request").id)
     }
 
     /// Changes the event that a request is waiting for.

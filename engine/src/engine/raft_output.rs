@@ -44,7 +44,7 @@ impl Engine {
 
     /// Streams the current state to a member that lags behind the log.
     fn send_snapshot(&mut self, to: MemberId, message: RaftMessage) {
-        let meta = message.snapshot.clone().expect("raft announces the snapshot that it was given");
+        let meta = message.snapshot.clone().expect("a snapshot message has metadata");
         probe!("snapshot_sent");
         assert_eq!(meta.index, self.state.applied().0, "raft announces the state as it is applied now");
         if !self.coordinate(|cluster, now, _| cluster.admits_snapshot_for(now, to)) {
@@ -72,7 +72,7 @@ impl Engine {
         self.effects.installed = Some(Installed { index: meta.index, term: meta.term, applied_before });
         let received =
             received.into_iter().find(|(_, received)| received.state.applied() == (meta.index, meta.term));
-        let (place, received) = received.expect("raft installs what it was handed");
+        let (place, received) = received.expect("Raft installs only received snapshots");
         self.effects.received[place] = SnapshotVerdict::Installed;
         if self.state.auth().is_enabled() {
             // Invalidate all tokens, because the skipped entries may have changed their users.

@@ -317,7 +317,7 @@ impl Engine {
         while let Some((index, _)) = self.reads.confirmed.front()
             && *index <= applied
         {
-            let (_, reads) = self.reads.confirmed.pop_front().expect("looked at above");
+            let (_, reads) = self.reads.confirmed.pop_front().expect("the front was checked above");
             for read in reads {
                 self.serve_read(read);
             }

@@ -106,7 +106,7 @@ impl CompactionScan {
         let is_at_end = self.next == start;
         if found.removed.is_none() || is_at_end && self.is_small {
             self.eager =
-                Some(HashKv::begin(&self.before, last).expect("it was readable before the compaction"));
+                Some(HashKv::begin(&self.before, last).expect("the revision was not yet compacted"));
         }
         !is_at_end || self.eager.is_some()
     }

@@ -176,7 +176,7 @@ impl Deadlines {
         while due.len() < max {
             let Some(&(at, id)) = self.ends.first().filter(|(at, _)| *at <= now) else { break };
             self.ends.remove(&(at, id));
-            let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
+            let deadline = self.leases.get_mut(&id).expect("a queued lease has a deadline");
             assert_eq!(deadline.end_queued_at, Some(at), "lease {} filed twice", id.0);
             if deadline.end_at <= at && !deadline.is_expiring && has_keepalive(id) {
                 probe!("expiry_postponed_for_keepalive");
@@ -199,7 +199,7 @@ impl Deadlines {
     /// Extends the due leases that the standby holds by another TTL.
     pub(crate) fn hold_due(&mut self, now: Time, holds: impl Fn(LeaseId) -> bool) {
         for (_, id) in self.ends.iter().take_while(|(at, _)| *at <= now).filter(|(_, id)| holds(*id)) {
-            let deadline = self.leases.get_mut(id).expect("a filed lease has a deadline");
+            let deadline = self.leases.get_mut(id).expect("a queued lease has a deadline");
             if deadline.end_at <= now {
                 probe!("standby_lease_held");
                 (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), true);
@@ -234,7 +234,7 @@ impl Deadlines {
         while taken.len() < max {
             let Some(&(at, id)) = self.checkpoints.first().filter(|(at, _)| *at <= now) else { break };
             self.checkpoints.remove(&(at, id));
-            let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
+            let deadline = self.leases.get_mut(&id).expect("a queued lease has a deadline");
             deadline.checkpoint_queued_at = None;
             if deadline.is_expiring || deadline.end_at <= now {
                 // The expiry is due too. Requeuing the checkpoint would make it due again immediately, and
@@ -300,7 +300,7 @@ impl Deadlines {
     /// Queues a lease for its next checkpoint, unless it is already queued for an earlier time or expires
     /// first.
     fn queue_checkpoint(&mut self, id: LeaseId) {
-        let deadline = self.leases.get_mut(&id).expect("the caller has it");
+        let deadline = self.leases.get_mut(&id).expect("the caller checked the lease");
         let is_queued = deadline.checkpoint_queued_at.is_some_and(|at| at <= deadline.checkpoint_at);
         if is_queued || deadline.checkpoint_at >= deadline.end_at {
             return;

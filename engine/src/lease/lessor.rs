@@ -269,7 +269,7 @@ impl Lessor {
                 lease.id
             }
         };
-        let chunk = Arc::make_mut(chunks.get_mut(&chunk_key).expect("found or made above"));
+        let chunk = Arc::make_mut(chunks.get_mut(&chunk_key).expect("found or inserted above"));
         let position = chunk.partition_point(|other| other.id < lease.id);
         chunk.insert(position, lease);
         if chunk.len() > chunk_leases_max() {
@@ -292,7 +292,7 @@ impl Lessor {
     }
 
     fn update(&mut self, id: LeaseId, change: impl FnOnce(&mut Lease)) {
-        let before = *self.get(id).expect("the caller made sure that it exists");
+        let before = *self.get(id).expect("the caller checked that the lease exists");
         let mut after = before;
         change(&mut after);
         if after == before {

@@ -101,12 +101,12 @@ impl MemoryDisk {
         let Config { cluster, member, incarnation, .. } = *config;
         let expected = ExpectedSegment { cluster, member, incarnation, number: 1, previous: None };
         let log = Bytes::from(self.log.clone());
-        let contents = read_segment(log, &expected, true).expect("a segment as it was written");
+        let contents = read_segment(log, &expected, true).expect("the in-memory segment is intact");
         assert_eq!(contents.torn, None, "nothing was torn");
         let mut replay = LogReplay::new();
         replay.begin_segment(&contents.header).expect("the first segment");
         for record in contents.records {
-            replay.push(record).expect("a member's own log");
+            replay.push(record).expect("this member wrote the log");
         }
         let read = |bytes: &Vec<u8>| match &self.files {
             Some(files) => files.open(bytes),
@@ -115,8 +115,8 @@ impl MemoryDisk {
         let mut newest_first = self.snapshots.values().rev().map(read);
         let (meta, state) = newest_first
             .find(|(meta, _)| replay.vouches_for(meta.index, meta.term))
-            .expect("the first one at least");
-        let log = replay.finish(&meta).expect("a member's own log and snapshot");
+            .expect("the oldest snapshot matches the log");
+        let log = replay.finish(&meta).expect("the snapshot matches the log");
         Recovered { state, meta, log }
     }
 }

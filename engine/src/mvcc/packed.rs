@@ -348,12 +348,12 @@ impl PackedKeys {
             let (old, mut new) = (old.clone(), BlockWriter::new(usize::MAX));
             let mut cursor = old.cursor();
             cursor.copy_to(&mut new, Some(first));
-            taken(cursor.next().expect("it was just found"));
+            taken(cursor.next().expect("the entry was just found"));
             loop {
                 cursor.copy_to(&mut new, keys.first().copied());
                 let Some(key) = cursor.key() else { break };
                 if keys.split_off_first() == Some(&key) {
-                    taken(cursor.next().expect("it was just found"));
+                    taken(cursor.next().expect("the entry was just found"));
                 }
             }
             self.replace(Some(&old), new);

@@ -74,7 +74,7 @@ impl View {
         if request.target != SortTarget::Value || request.count_only {
             return Vec::new();
         }
-        let kvs = self.fetch(request, end, &mut { u64::MAX }).expect("no range looks at so many keys");
+        let kvs = self.fetch(request, end, &mut { u64::MAX }).expect("a range cannot visit u64::MAX keys");
         let missing = kvs.into_iter().filter(|record| self.values.prefix(record, usize::MAX).is_none());
         missing.map(|record| (record, usize::MAX)).collect()
     }
@@ -119,7 +119,7 @@ impl View {
     /// The number of live keys in `range` as of `end`.
     pub(super) fn count(&self, range: &KeyRange, end: End) -> u64 {
         let mut keys_left = u64::MAX;
-        self.count_within(range, end, &mut keys_left).expect("no count looks at so many keys")
+        self.count_within(range, end, &mut keys_left).expect("a count cannot visit u64::MAX keys")
     }
 
     /// Like `count`, but returns `None` if it would visit more than `keys_left` keys and changes.
@@ -145,7 +145,7 @@ impl View {
         let since = self.history.iter_from(end).filter(|change| range.contains(change.record.key()));
         let gained: i64 = since.map(|change| change.live_delta()).sum();
         let count = head.checked_add_signed(-gained);
-        Some(count.expect("the changes since cannot have made more keys than there are"))
+        Some(count.expect("later changes cannot add more keys than exist"))
     }
 }
 

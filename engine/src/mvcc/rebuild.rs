@@ -49,7 +49,7 @@ impl Store {
             return None;
         }
         self.current.revision = revision;
-        self.compact(revision).expect("a later revision than any that was compacted, and the present one");
+        self.compact(revision).expect("the revision is current and not yet compacted");
         Some(())
     }
 }

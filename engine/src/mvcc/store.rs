@@ -164,7 +164,7 @@ impl Store {
 
     /// Recomputes `hash` from all versions. This is slow and meant for checks.
     pub fn hash_from_scratch(&self) -> u128 {
-        Rehash::begin(self.view()).go_on(usize::MAX).expect("no store has so many keys")
+        Rehash::begin(self.view()).go_on(usize::MAX).expect("a store has fewer than usize::MAX keys")
     }
 
     /// Whether a compaction is still freeing memory.

@@ -108,7 +108,7 @@ impl Write<'_> {
             let header = RecordHeader { create_revision, mod_revision, sub, version, lease };
             values.indexed(loaded.insert(RecordRef::new(header, key, value)))
         });
-        let record = loaded.expect("the index asked for the new version");
+        let record = loaded.expect("`push` called the closure");
         self.changed(indexed, record.clone(), previous.clone());
         probe!("key_recreated", previous.as_ref().is_some_and(|previous| previous.is_tombstone()));
         (record, previous.filter(|previous| !previous.is_tombstone()))

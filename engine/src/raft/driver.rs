@@ -374,7 +374,7 @@ impl Driver {
             && self.last_index() - theirs <= RESENT_ENTRIES_MAX
         {
             let size_bytes: usize = self.entries_from(theirs + 1).iter().map(|entry| entry.data.len()).sum();
-            let progress = self.raw.raft.mut_prs().get_mut(to.0).expect("has_of_log has found it");
+            let progress = self.raw.raft.mut_prs().get_mut(to.0).expect("`has_of_log` found the member");
             if size_bytes <= RESENT_BYTES_MAX && progress.state != raft::ProgressState::Snapshot {
                 probe!("transferee_probed_again");
                 progress.become_probe();

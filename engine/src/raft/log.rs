@@ -141,7 +141,7 @@ impl LogStore {
         );
         while self.last() >= first.index {
             probe!("entry_replaced");
-            let dropped = self.entries.pop_back().expect("last is at or above first, so there is one");
+            let dropped = self.entries.pop_back().expect("last >= first, so the log has an entry");
             self.bytes -= entry_bytes(&dropped);
         }
         for entry in entries {

@@ -175,8 +175,8 @@ impl Reader {
         }
         // Index runs still hold versions that were compacted after they were written.
         let forgotten = if is_manifest { Forgotten::Skipped } else { Forgotten::Refused };
-        let header = self.header.expect("no section comes before it");
-        let end = self.end.expect("it was the last section");
+        let header = self.header.expect("the header is the first section");
+        let end = self.end.expect("the end section was read");
         let found = (self.leases.len() as u64, self.record_count);
         if found != (end.lease_count, end.record_count) {
             return Err(fail(format!(
@@ -252,7 +252,7 @@ impl Reader {
 
     fn read_history(&mut self, bytes: Bytes) -> Result<(), DecodeError> {
         let (history, header) =
-            (History::decode(bytes.clone())?, self.header.as_mut().expect("it comes first"));
+            (History::decode(bytes.clone())?, self.header.as_mut().expect("the header was read"));
         if history.position() != (header.meta.index, header.meta.term) {
             return Err(Decoder::new(bytes).error("history", "it does not end at the manifest's entry"));
         }
@@ -261,7 +261,7 @@ impl Reader {
     }
 
     fn read_own_alarms(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
-        let (members, header) = (read_member_ids(&mut from)?, self.header.as_mut().expect("it comes first"));
+        let (members, header) = (read_member_ids(&mut from)?, self.header.as_mut().expect("the header was read"));
         if !members.iter().all(|&member| header.alarms.contains(&Alarm { kind: AlarmKind::NoSpace, member }))
         {
             return Err(from.error("own alarms", "one is not among the header's alarms"));

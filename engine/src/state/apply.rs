@@ -105,7 +105,7 @@ impl State {
     pub(crate) fn apply(&mut self, proposal: &Proposal) -> Option<Applied> {
         let mut progress = self.admit(proposal)?;
         let applied = self.resume(&proposal.command, &mut progress, &mut { u64::MAX });
-        Some(applied.expect("no command deletes so many keys"))
+        Some(applied.expect("no command reaches the deletion limit"))
     }
 
     /// The first half of `apply`. `resume` must then be called until the command is finished.

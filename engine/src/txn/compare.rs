@@ -27,7 +27,7 @@ impl Path {
         let branch = if self.succeeded { &txn.success } else { &txn.failure };
         let mut nested = self.nested.iter();
         branch.iter().map(move |op| match op {
-            TxnOp::Txn(_) => (op, Some(nested.next().expect("a path for each nested transaction"))),
+            TxnOp::Txn(_) => (op, Some(nested.next().expect("each nested transaction has a path"))),
             TxnOp::Range(_) | TxnOp::Put(_) | TxnOp::DeleteRange(_) => (op, None),
         })
     }

@@ -26,7 +26,7 @@ impl<'a> Checksums<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Checksums<'a> {
         let mut prefixes = vec![0];
         for block in bytes.chunks_exact(BLOCK_BYTES) {
-            let before = *prefixes.last().expect("the first one at least");
+            let before = *prefixes.last().expect("`prefixes` is never empty");
             prefixes.push(crc32c::crc32c_append(before, block));
         }
         let one: Zeros = std::array::from_fn(|half| {

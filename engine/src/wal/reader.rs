@@ -106,7 +106,7 @@ impl SegmentReader {
         // Process any bytes that were still waiting for more input.
         self.length = self.from + self.bytes.len() + self.zeros;
         self.push(&[])?;
-        let (header, chain) = self.read.expect("a push of all that there is reads it or fails");
+        let (header, chain) = self.read.expect("the final push reads the header or fails");
         // This is an error even if the remaining records are intact, because later ones may have been lost.
         if (self.length as u64) < header.segment_bytes {
             return Err(WalError::Short { expected: header.segment_bytes, found: self.length as u64 });
@@ -212,7 +212,7 @@ pub fn read_records(mut bytes: &[u8], mut chain: Chain) -> Result<Vec<LogRecord>
 }
 
 fn place(offset: u64) -> usize {
-    usize::try_from(offset).expect("an offset in a segment that is read")
+    usize::try_from(offset).expect("a segment offset fits in a usize")
 }
 
 pub(super) fn zeros_at_end(bytes: &[u8]) -> usize {

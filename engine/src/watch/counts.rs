@@ -43,7 +43,7 @@ impl Hub {
         let blocked = self.streams.values().flat_map(|stream| &stream.blocked);
         let slots = blocked.chain(self.catching_up.iter().take(limit).map(|(_, slot)| slot));
         let mut watchers: Vec<_> = slots
-            .map(|slot| self.watchers[slot.0 as usize].as_ref().expect("a lagging slot is taken"))
+            .map(|slot| self.watchers[slot.0 as usize].as_ref().expect("a lagging slot is occupied"))
             .collect();
         watchers.sort_by_key(|watcher| watcher.next_revision);
         let lagging = watchers.into_iter().take(limit).map(|watcher| LaggingWatcher {
@@ -67,7 +67,7 @@ impl Hub {
     pub(crate) fn oldest_unsent_revision(&self) -> Option<i64> {
         let blocked = self.streams.values().flat_map(|stream| &stream.blocked);
         let cursors = blocked.map(|slot| {
-            self.watchers[slot.0 as usize].as_ref().expect("a blocked slot is taken").next_revision
+            self.watchers[slot.0 as usize].as_ref().expect("a blocked slot is occupied").next_revision
         });
         cursors
             .chain(self.catching_up.first().map(|(cursor, _)| *cursor))

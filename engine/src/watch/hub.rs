@@ -199,7 +199,7 @@ impl Hub {
         let mut pairs = Vec::new();
         for (at, record) in (0u32..).zip(window) {
             map.for_each(record.key(), &mut |slot| {
-                let watcher = self.watchers[slot.0 as usize].as_ref().expect("a mapped slot is taken");
+                let watcher = self.watchers[slot.0 as usize].as_ref().expect("a mapped slot is occupied");
                 if watcher.wants(record) {
                     pairs.push((slot, at));
                 }
@@ -217,7 +217,7 @@ impl Hub {
     ) -> Vec<(Slot, i64)> {
         let (mut stopped, through) = (Vec::new(), shared.last_revision());
         for (slot, positions) in matches {
-            let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
+            let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is occupied");
             let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
             let (batch, parts) = shared.batch(&positions, prev_kv, fragment, &mut self.ready.batches);
             stopped.extend(self.send_parts(slot, batch, parts, through).map(|revision| (slot, revision)));
@@ -237,7 +237,7 @@ impl Hub {
         parts: &[Part],
         through: i64,
     ) -> Option<i64> {
-        let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
+        let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is occupied");
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         for part in parts {
             // I7: a revision that was started is sent in full, even if the stream is full.
@@ -265,7 +265,7 @@ impl Hub {
     /// Sets a watcher's cursor, and moves the watcher to the corresponding position and index.
     pub(super) fn place(&mut self, slot: Slot, cursor: i64) {
         self.displace(slot);
-        let watcher = self.watchers[slot.0 as usize].as_mut().expect("the caller has it");
+        let watcher = self.watchers[slot.0 as usize].as_mut().expect("the slot is occupied");
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         // I6
         let before = watcher.next_revision;
@@ -298,7 +298,7 @@ impl Hub {
 
     /// Removes a watcher from the index of its current position.
     fn displace(&mut self, slot: Slot) {
-        let watcher = self.watchers[slot.0 as usize].as_ref().expect("the caller has it");
+        let watcher = self.watchers[slot.0 as usize].as_ref().expect("the slot is occupied");
         match watcher.position {
             Position::Synced => self.synced.remove(&watcher.range, slot),
             Position::CatchingUp => {
@@ -315,7 +315,7 @@ impl Hub {
     pub(super) fn remove(&mut self, slot: Slot) {
         self.displace(slot);
         self.gathered.take(slot);
-        let watcher = self.watchers[slot.0 as usize].take().expect("displaced just now");
+        let watcher = self.watchers[slot.0 as usize].take().expect("`displace` found the watcher");
         if let Some(clock) = watcher.progress {
             self.progress_due.remove(&(clock.due_at, slot));
         }
@@ -328,6 +328,6 @@ impl Hub {
     }
 
     pub(super) fn watcher_mut(&mut self, slot: Slot) -> &mut Watcher {
-        self.watchers[slot.0 as usize].as_mut().expect("the caller has it")
+        self.watchers[slot.0 as usize].as_mut().expect("the slot is occupied")
     }
 }

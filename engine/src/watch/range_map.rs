@@ -129,7 +129,7 @@ impl Node {
 
     fn measure(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.end_max);
-        self.end_max = below.chain([&self.end]).max().expect("the node's own end is there").clone();
+        self.end_max = below.chain([&self.end]).max().expect("the chain includes the node's end").clone();
     }
 }
 

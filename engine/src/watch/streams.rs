@@ -54,7 +54,7 @@ impl Hub {
 
     fn create(&mut self, now: Time, stream: StreamId, create: WatchCreate, store: &Store) {
         let revision = self.revision;
-        let table = self.streams.get_mut(&stream).expect("looked up by handle");
+        let table = self.streams.get_mut(&stream).expect("`handle` found the stream");
         let reason = if create.start_revision < 0 {
             Some(WatchRefusal::Compacted)
         } else if create.range.is_empty() {
@@ -77,7 +77,7 @@ impl Hub {
         let watcher = Watcher::new(stream, id, create, start);
         self.synced.insert(&watcher.range, slot);
         self.watchers[slot.0 as usize] = Some(watcher);
-        self.streams.get_mut(&stream).expect("looked up by handle").watchers.insert(id, slot);
+        self.streams.get_mut(&stream).expect("`handle` found the stream").watchers.insert(id, slot);
         self.respond(stream, WatchResponse::Created { id, revision });
         probe!("watcher_created_in_the_past", start <= revision);
         probe!("watcher_created_in_the_future", start > revision + 1);
@@ -95,7 +95,7 @@ impl Hub {
 
     /// An unknown ID gets no response, as in etcd.
     fn cancel(&mut self, stream: StreamId, id: WatchId) {
-        let table = self.streams.get_mut(&stream).expect("looked up by handle");
+        let table = self.streams.get_mut(&stream).expect("`handle` found the stream");
         let was_compacted = table.compacted.remove(&id);
         match table.watchers.get(&id).copied() {
             Some(slot) => self.remove(slot),
@@ -106,7 +106,7 @@ impl Hub {
     }
 
     fn drained(&mut self, id: StreamId, bytes: usize) {
-        let stream = self.streams.get_mut(&id).expect("looked up by handle");
+        let stream = self.streams.get_mut(&id).expect("`handle` found the stream");
         let outstanding = stream.outstanding_bytes;
         assert!(bytes <= outstanding, "stream {} drained {bytes} of {outstanding} bytes", id.0);
         stream.outstanding_bytes -= bytes;
@@ -138,7 +138,7 @@ impl Hub {
     }
 
     pub(super) fn respond(&mut self, id: StreamId, response: WatchResponse<EventRange>) {
-        let stream = self.streams.get_mut(&id).expect("responses go to open streams");
+        let stream = self.streams.get_mut(&id).expect("only open streams get responses");
         stream.outstanding_bytes += response.size_bytes(&self.ready.batches);
         self.ready.responses.push((id, response));
     }

@@ -106,7 +106,7 @@ pub(crate) struct Flags {
 
 impl Flags {
     pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().expect("it is only copied under the lock")
+        self.health.lock().expect("the lock is held only to copy")
     }
 }
 

@@ -68,7 +68,7 @@ impl Driver {
             self.raw.raft.bcast_append();
             self.raw.raft.ping();
         }
-        self.raw.apply_conf_change(&changes).expect("the state refuses what leaves no voter");
+        self.raw.apply_conf_change(&changes).expect("the state rejects removing the last voter");
         if is_end_of_leader {
             self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
             self.note_role();

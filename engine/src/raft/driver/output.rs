@@ -99,7 +99,7 @@ impl Driver {
     fn take_ready(&mut self, mut ready: Ready, output: &mut Output, write: &mut PersistRequest) {
         for state in ready.take_read_states() {
             // The context is from `read_index`: a 4-byte boot number and an 8-byte counter.
-            let counter = state.request_ctx[4..].try_into().expect("12 bytes, as read_index made it");
+            let counter = state.request_ctx[4..].try_into().expect("`read_index` wrote 12 bytes");
             let ticket = ReadTicket(u64::from_be_bytes(counter));
             // I15: only tickets that were issued can be confirmed.
             assert!(

@@ -86,7 +86,7 @@ impl Driver {
         let log = &self.raw.raft.raft_log;
         let first = index.max(log.first_index()).max(self.raw.store().first());
         let entries =
-            log.entries(first, None, GetEntriesContext::empty(false)).expect("all that is kept is in memory");
+            log.entries(first, None, GetEntriesContext::empty(false)).expect("retained entries are in memory");
         entries.iter().map(entry_from_raft).collect()
     }
 

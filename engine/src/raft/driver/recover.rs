@@ -84,7 +84,7 @@ impl Driver {
         driver.reads_term_and_role = (driver.term(), driver.role());
         if meta.voters == [config.member] && !config.member.is_witness() {
             // The only voter need not wait for an election timeout.
-            driver.raw.campaign().expect("a voter with a settled log can campaign");
+            driver.raw.campaign().expect("the only voter can always campaign");
         }
         driver
     }

@@ -65,7 +65,7 @@ impl Driver {
         if self.raw.raft.election_elapsed == 0 {
             let spread = self.random.below(self.election_ticks as u64);
             let least = self.election_ticks * (1 + usize::from(self.is_campaign_delayed));
-            let timeout = least + usize::try_from(spread).expect("below a usize");
+            let timeout = least + usize::try_from(spread).expect("the spread fits in a usize");
             self.raw.raft.set_randomized_election_timeout(timeout);
         }
         // Vote requests are sent only after the sync, so candidates whose timers differ by less than a sync

@@ -279,7 +279,7 @@ impl<T> Context<T> for io::Result<T> {
 pub(crate) async fn read_all(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(path).await.context("open", path)?;
     let length = file.length().await.context("measure", path)?;
-    let length = usize::try_from(length).expect("a file of ours fits in memory");
+    let length = usize::try_from(length).expect("a data file fits in memory");
     file.read_at(0, length).await.context("read", path)
 }
 

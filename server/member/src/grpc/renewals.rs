@@ -56,7 +56,7 @@ pub(super) fn renewals<T: Clone, E: Clone, F: Future<Output = Result<T, E>>>(
             }
         }
         while let Some(lease) = waiting.pop_front_if(|_| running.len() < IN_FLIGHT_MAX) {
-            running.push_back(begin(lease, repeats.remove(&lease).expect("it was waiting")));
+            running.push_back(begin(lease, repeats.remove(&lease).expect("the lease is queued")));
         }
         let result = match unanswered.front() {
             None if error.is_none() && !requests.is_done() => return Poll::Pending,

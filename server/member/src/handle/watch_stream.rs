@@ -155,7 +155,7 @@ impl WatchStream {
         let (response, bytes) = match self.front.as_mut().and_then(QueuedResponse::split_first_revision) {
             Some(first) => (first, 0),
             None => {
-                self.front.take().map(|front| (front.response, front.size_bytes)).expect("it was prepared")
+                self.front.take().map(|front| (front.response, front.size_bytes)).expect("the front response was prepared")
             }
         };
         self.taken(&response, bytes);

@@ -16,7 +16,7 @@ impl CompactionLog {
             CompactionStep::Begun { revision, .. } => self.begun.push((*revision, now)),
             CompactionStep::Finished(revision) => {
                 let place = self.begun.iter().position(|(begun, _)| begun == revision);
-                let place = place.expect("the engine says first that a compaction begins");
+                let place = place.expect("`Begun` precedes `Finished`");
                 let (_, since) = self.begun.swap_remove(place);
                 let took_ms = now.ms_since(since);
                 metrics.compacted(took_ms);

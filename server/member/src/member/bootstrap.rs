@@ -134,7 +134,7 @@ impl Bootstrap {
             if let Some(start) = start::decide(&self.flags, directory, &peers) {
                 return start;
             }
-            let (place, peer) = responses.next().await.expect("a decision waits only for a peer");
+            let (place, peer) = responses.next().await.expect("an undecided start has a pending peer");
             // Keep a founder's earlier response, because it is unreachable while it creates its directory.
             if !matches!(peer, Peer::Unreachable) || matches!(peers[place], Peer::Pending) {
                 peers[place] = peer;

@@ -157,6 +157,6 @@ impl Ledger {
         let part = &mut self.parts[purpose as usize];
         part.used_bytes[lane as usize] += size_bytes;
         part.granted.insert(ticket, lane);
-        part.waiting.remove(&(size_bytes, ticket)).expect("it was waiting").into_iter().for_each(Waker::wake);
+        part.waiting.remove(&(size_bytes, ticket)).expect("the ticket is queued").into_iter().for_each(Waker::wake);
     }
 }

@@ -107,7 +107,7 @@ pub struct Names<'a>(pub &'a Registry);
 
 impl Names<'_> {
     fn register<C: Collector + Clone + 'static>(self, made: prometheus::Result<C>) -> C {
-        let metric = made.expect("names and labels are written here, and well formed");
+        let metric = made.expect("metric names and labels are valid constants");
         self.0.register(Box::new(metric.clone())).expect("no name is registered twice");
         metric
     }
@@ -145,6 +145,6 @@ impl Names<'_> {
 
 fn options(name: &str, help: &str, bounds: Bounds) -> HistogramOpts {
     let Bounds { start, count } = bounds;
-    let buckets = exponential_buckets(start, 2.0, count).expect("bounds that grow");
+    let buckets = exponential_buckets(start, 2.0, count).expect("the bucket bounds increase");
     HistogramOpts::new(name, help).buckets(buckets)
 }

@@ -151,7 +151,7 @@ impl Recording<'_> {
     /// Sets the total, the clients and the prefixes.
     pub(crate) fn finish(self) -> TopResponse {
         let tables = lock(&self.activity.recordings).get_mut(&self.slot).map(std::mem::take);
-        let Tables { request, total, clients, prefixes } = tables.expect("the slot is taken until the drop");
+        let Tables { request, total, clients, prefixes } = tables.expect("the slot is freed only on drop");
         let shown = |address: SocketAddr| {
             if request.with_ports { address.to_string() } else { address.ip().to_string() }
         };

@@ -23,7 +23,7 @@ pub(crate) struct Identity {
 /// Pings are unauthenticated, so a response proves the incarnation without revealing it.
 fn sign(incarnation: Incarnation, boot: u32, nonce: u64) -> Process {
     let digest = Sha256::digest([incarnation.0, boot.into(), nonce].map(u64::to_le_bytes).concat());
-    Process { nonce, boot, proof: u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes")) }
+    Process { nonce, boot, proof: u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes")) }
 }
 
 impl Identity {

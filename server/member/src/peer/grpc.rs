@@ -260,7 +260,7 @@ impl GrpcTransport {
             && non_members.len() < NON_MEMBERS_MAX
         {
             let (queue, messages) = mpsc::channel(NON_MEMBER_QUEUE_MESSAGES);
-            queue.try_send(message).expect("there is room for one");
+            queue.try_send(message).expect("the new queue is empty");
             non_members.insert(to, queue);
             self.spawn(stream_to_non_member(
                 urls,

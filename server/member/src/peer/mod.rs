@@ -285,7 +285,7 @@ impl PeerInbox {
 /// Reserves `length` bytes of queue capacity, if available. An item larger than the whole capacity is
 /// admitted only when the queue is empty.
 fn room(bytes: &Arc<Semaphore>, length: usize) -> Option<OwnedSemaphorePermit> {
-    let wanted = u32::try_from(length.clamp(1, WAITING_BYTES_MAX)).expect("the bound fits");
+    let wanted = u32::try_from(length.clamp(1, WAITING_BYTES_MAX)).expect("the limit fits in a u32");
     Arc::clone(bytes).try_acquire_many_owned(wanted).ok()
 }
 

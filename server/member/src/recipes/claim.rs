@@ -140,7 +140,7 @@ impl Session {
             return Ok(Session::Given(lease));
         }
         let granted = grant(member).await?;
-        let ttl_secs = u64::try_from(granted.ttl_secs).expect("a lease that is granted has time");
+        let ttl_secs = u64::try_from(granted.ttl_secs).expect("a granted TTL is positive");
         Ok(Session::Granted { lease: granted.id, ttl_secs })
     }
 

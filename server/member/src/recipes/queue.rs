@@ -89,7 +89,7 @@ impl Queue {
         };
         let Reply { revision, term, response } = transact(member, txn).await?;
         let is_new = response.succeeded;
-        let [own, first] = found(response).map(|record| record.expect("the key is there, or was put"));
+        let [own, first] = found(response).map(|record| record.expect("the key exists or was put"));
         let place = QueueEntry { key, create_revision: own.create_revision() };
         let is_first = first.create_revision() == place.create_revision;
         let value = Bytes::copy_from_slice(own.value());

@@ -196,7 +196,7 @@ impl FilesAtRest {
         let WalConfig { cluster, member, incarnation, .. } = self.wal;
         let expected = ExpectedSegment { cluster, member, incarnation, number, previous };
         let length = file.length().await.map_err(|error| error.to_string())?;
-        let length = usize::try_from(length).expect("a segment of ours fits in memory");
+        let length = usize::try_from(length).expect("a WAL segment fits in memory");
         let mut reader = SegmentReader::new(expected, false, length);
         self.read(&*file, |piece| reader.push(piece).map(|()| drop(reader.take_records()))).await?;
         reader.finish().map(|whole| Some(whole.chain.checksum())).map_err(|error| error.to_string())

@@ -56,7 +56,7 @@ pub struct Meta {
 /// Identifies a data directory to an archiver. It is a hash, because the incarnation is a peer's credential.
 pub(crate) fn fingerprint(incarnation: Incarnation) -> u64 {
     use sha2::{Digest, Sha256};
-    u64::from_le_bytes(*Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("it has 32 bytes"))
+    u64::from_le_bytes(*Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("a digest has 32 bytes"))
 }
 
 /// The reason why a data directory cannot be used. The directory was not modified.
@@ -295,7 +295,7 @@ impl DataDir {
 
     /// Durably increments the boot count, which keeps request IDs unique across restarts.
     pub async fn count_boot(&self, mut meta: Meta) -> Result<Meta, DataDirError> {
-        meta.boot = meta.boot.checked_add(1).expect("nobody starts a member four billion times");
+        meta.boot = meta.boot.checked_add(1).expect("the boot count stays below 2^32");
         write_meta(&*self.disk, &self.dir.join("member"), &meta).await?;
         self.adopt_wal().await?;
         Ok(meta)

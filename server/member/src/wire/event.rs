@@ -41,7 +41,7 @@ impl Event {
 
     /// Decodes the fields.
     pub fn decoded(&self) -> DecodedEvent {
-        DecodedEvent::decode(self.0.clone()).expect("encoded by this file, or checked while it was merged")
+        DecodedEvent::decode(self.0.clone()).expect("the event was encoded or validated here")
     }
 }
 

@@ -148,7 +148,7 @@ impl State {
         if let Ok(found) = self.find(path) {
             return found;
         }
-        let parent = self.create_dir(path.parent().expect("there is a root"));
+        let parent = self.create_dir(path.parent().expect("the root directory exists"));
         let made = self.add(Node { is_dir: true, ..Node::default() });
         self.nodes[parent].rename(vec![(name(path), Some(made))]);
         made
@@ -192,7 +192,7 @@ impl State {
 }
 
 fn name(path: &Path) -> String {
-    path.file_name().expect("it has a name").to_string_lossy().into_owned()
+    path.file_name().expect("the path has a file name").to_string_lossy().into_owned()
 }
 
 /// A simulated machine with an in-memory disk.

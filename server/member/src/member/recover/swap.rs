@@ -335,6 +335,6 @@ pub(super) async fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()
 }
 
 async fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
-    let parent = path.parent().expect("it is inside a data directory");
+    let parent = path.parent().expect("the path is in a data directory");
     disk.sync_dir(parent).await.context("sync", parent)
 }

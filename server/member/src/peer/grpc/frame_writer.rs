@@ -160,7 +160,7 @@ fn append(batch: &mut Vec<u8>, urls: Vec<String>, encode: impl FnOnce(&mut Vec<u
 fn put_message(batch: &mut Vec<u8>, message: &Frame) {
     batch.reserve_exact(PREFIX_BYTES + message.encoded_len());
     put_prefix(batch, message.encoded_len());
-    message.encode(batch).expect("a vector grows");
+    message.encode(batch).expect("the buffer grows as needed");
 }
 
 fn put_prefix(out: &mut impl BufMut, message_bytes: usize) {

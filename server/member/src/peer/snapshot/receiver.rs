@@ -253,7 +253,7 @@ impl Receiver {
             self.abort().await?;
             self.begin(from, term, meta).await?;
         }
-        let incoming = self.current.as_mut().expect("it arrives, or has just begun");
+        let incoming = self.current.as_mut().expect("a transfer is in progress");
         incoming.heard_at = self.config.clock.now();
         if chunk.offset == RESUME_OFFSET {
             incoming.is_resuming = true;
@@ -334,7 +334,7 @@ impl Receiver {
 
     /// Appends a chunk to the transfer. The inner error is the reason why the snapshot is invalid.
     async fn push(&mut self, chunk: SnapshotChunk) -> Result<Result<(), String>, DiskError> {
-        let incoming = self.current.as_mut().expect("a piece is of a snapshot that arrives");
+        let incoming = self.current.as_mut().expect("a transfer is in progress");
         let bytes_max = self.config.bytes_max;
         if incoming.received_bytes + chunk.piece.len() as u64 > bytes_max {
             return Ok(Err(format!("snapshot is larger than {bytes_max} bytes; see --quota-backend-bytes")));
@@ -366,7 +366,7 @@ impl Receiver {
     /// Offers the complete snapshot to the engine. If the engine accepts it, the log task renames the file.
     async fn hand_over(&mut self, message: PeerMessage, length: u64) -> Result<(), ChunkError> {
         let Incoming { meta, file, import, from, mut measured, .. } =
-            self.current.take().expect("it has just come whole");
+            self.current.take().expect("the last chunk has just arrived");
         let state = match import.finish().await {
             Ok((found, state)) if found == meta => Ok(state),
             Ok((found, _)) => Err(format!("snapshot was announced as {meta:?}, but contains {found:?}")),

@@ -181,7 +181,7 @@ async fn open_segments(
         tokio::task::yield_now().await;
     }
     let newest = newest.ok_or_else(|| OpenError::Empty { dir: config.dir.clone() })?;
-    let number = segments.back().expect("there is a newest").number;
+    let number = segments.back().expect("the log has a segment").number;
     probe!("log_of_many_segments", segments.len() >= 5);
     let path = segment_path(&config.dir, number);
     let file = disk.open(&path).await.context("open", &path)?;
@@ -250,7 +250,7 @@ impl Newest {
         let mut piece = self.doubtful.clone();
         let mut at = self.synced_bytes;
         while at < self.written_to {
-            let left = usize::try_from(self.written_to - at).expect("a segment of ours fits in memory");
+            let left = usize::try_from(self.written_to - at).expect("a WAL segment fits in memory");
             piece.resize(piece.len().max(left.min(PIECE_BYTES)), 0);
             let length = piece.len() as u64;
             file.write_at(at, std::mem::take(&mut piece)).await?;
@@ -298,7 +298,7 @@ pub(super) async fn read(
 ) -> Result<(SegmentContents, u64), OpenError> {
     let file = disk.open(path).await.context("open", path)?;
     let length = file.length().await.context("measure", path)?;
-    let length_bytes = usize::try_from(length).expect("a segment of ours fits in memory");
+    let length_bytes = usize::try_from(length).expect("a WAL segment fits in memory");
     let refused = |cause| OpenError::Segment { path: path.to_owned(), cause };
     let does_not_fit = |cause| OpenError::Replay { path: path.to_owned(), cause };
     let mut has_begun = false;
