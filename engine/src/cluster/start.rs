@@ -195,7 +195,7 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
     if flags.rejoins && has_quorum && !is_complete && !is_pending(peers) {
         return Some(Start::Apply);
     }
-    // The log of a restored cluster does not begin with an empty state, so its members must fetch the leader's.
+    // A restored cluster's log does not start from an empty state, so members must fetch the leader's state.
     let Some(cluster) = with_data else { return is_complete.then(|| Start::Found(first.clone(), me)) };
     // The peers that have already joined a restored member cannot respond before it has a quorum.
     let is_new = !clusters(peers).any(|cluster| cluster.members.values().any(Member::has_started));

@@ -383,7 +383,7 @@ impl Driver {
         }
     }
 
-    /// A reluctant member waits one more election timeout before it campaigns.
+    /// Sets whether this member waits one more election timeout before it campaigns.
     pub(crate) fn set_campaign_delayed(&mut self, is_campaign_delayed: bool) {
         self.is_campaign_delayed = is_campaign_delayed && !self.is_only_successor();
     }

@@ -152,7 +152,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Runs a future that sleeps only on a `FastClock` clock. Panics if the future hangs.
+    /// Runs a future that sleeps only on a `FastClock`. Panics if the future hangs.
     pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
         let turns = async {
             for _ in 0..100_000 {

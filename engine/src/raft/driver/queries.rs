@@ -113,7 +113,7 @@ impl Driver {
         let is_quorum = raft.prs().has_quorum(&[raft.id, follower.0].into_iter().collect());
         let is_current = term == self.term() && self.can_read();
         probe!("follower_read_during_membership_change", is_current && raft.has_pending_conf());
-        // While the voters change, a round decides.
+        // The quorum may be changing during a membership change, so fall back to a ReadIndex round.
         (is_quorum && is_current && !raft.has_pending_conf()).then(|| self.committed())
     }
 

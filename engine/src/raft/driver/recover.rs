@@ -96,14 +96,14 @@ fn raft_config(config: &Config, applied: u64) -> raft::Config {
         // Otherwise raft-rs delivers entries from the first one that is readable.
         applied,
         election_tick: config.election_ticks(),
-        // Allows for the longer timeout of a reluctant member.
+        // Allows for the longer timeout of a member that delays its campaigns.
         max_election_tick: 3 * config.election_ticks(),
         heartbeat_tick: 1,
         // The default is one entry per message: docs/raft-rs-hazards.md#defaults.
         max_size_per_msg: config.entry_bytes_max as u64,
         check_quorum: true,
         pre_vote: config.pre_vote,
-        // What is neither committed nor refused is bounded like the log itself.
+        // Uncommitted entries share the log's size limit, but one entry of the maximum size must fit.
         max_uncommitted_size: config.log_bytes_max.max(config.entry_bytes_max) as u64,
         ..raft::Config::default()
     }

@@ -14,7 +14,7 @@ use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// The maximum number of non-members ("strangers") whose addresses are kept. The oldest is evicted first.
+/// The maximum number of non-members whose addresses are kept. The oldest is evicted first.
 pub(super) const NON_MEMBERS_MAX: usize = 8;
 /// The maximum total length of a non-member's peer URLs.
 const URLS_BYTES_MAX: usize = 4096;

@@ -103,7 +103,7 @@ impl SnapshotWriter {
         purpose: &'static str,
     ) -> Result<SnapshotWriter, DiskError> {
         let tmp = tmp_path(dir, purpose);
-        // A writer that was given up may have writes in flight: they must go to its own file, not to this one.
+        // Unlink first, so that an abandoned writer's in-flight writes cannot reach the new file.
         disk.remove(&tmp).await.context("remove", &tmp)?;
         let file = disk.create(&tmp).await.context("create", &tmp)?;
         Ok(SnapshotWriter { disk: Arc::clone(disk), dir: dir.to_owned(), tmp, file, written: 0 })
