@@ -120,6 +120,7 @@ impl Config {
 
     /// The number of heartbeat intervals in an election timeout.
     pub fn election_ticks(&self) -> usize {
-        usize::try_from(self.election_timeout_ms / self.heartbeat_interval_ms).expect("the tick count fits in a usize")
+        usize::try_from(self.election_timeout_ms / self.heartbeat_interval_ms)
+            .expect("the tick count fits in a usize")
     }
 }

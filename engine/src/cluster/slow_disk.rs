@@ -3,7 +3,7 @@
 //! Doing so costs a copy of each write until the member has synced it, so the slowness must persist, and the
 //! alternative must be much faster.
 
-use super::timing::{FASTER_DISK_FACTOR, DEGRADED_WAL_MS, Timing};
+use super::timing::{DEGRADED_WAL_MS, FASTER_DISK_FACTOR, Timing};
 use crate::time::Time;
 
 /// Several samples are needed, because a single slow sync stays in a member's reports until its next sync.

@@ -316,8 +316,11 @@ impl Succession {
             _ => {
                 if self.attempt.replace((handover, now)).is_none() {
                     let is_relapse = now < self.cooldown_until.plus_ms(RELAPSE_COOLDOWNS * self.cooldown_ms);
-                    self.cooldown_ms =
-                        if is_relapse { (2 * self.cooldown_ms).min(timing.cooldown_ms_max) } else { timing.cooldown_ms };
+                    self.cooldown_ms = if is_relapse {
+                        (2 * self.cooldown_ms).min(timing.cooldown_ms_max)
+                    } else {
+                        timing.cooldown_ms
+                    };
                 }
                 self.cooldown_until = now.plus_ms(self.cooldown_ms);
             }

@@ -13,7 +13,9 @@ impl Engine {
             match action {
                 Action::Send(to, message) => self.send(to, message),
                 Action::Reject(member, reason) => self.reject_peer(member, reason.to_owned()),
-                Action::SetCampaignDelayed(is_campaign_delayed) => self.raft.set_campaign_delayed(is_campaign_delayed),
+                Action::SetCampaignDelayed(is_campaign_delayed) => {
+                    self.raft.set_campaign_delayed(is_campaign_delayed)
+                }
                 Action::RetainAfter(index) => self.raft.set_needed_after(index),
                 Action::SetSlow(members) => self.raft.set_slow_members(members),
                 Action::HandOver(handover) => {

@@ -110,7 +110,9 @@ impl Engine {
     /// does not hold other commands any longer.
     pub(super) fn release_abandoned_hold(&mut self) {
         let running = self.costly.running.as_ref();
-        if let Some(Waiting { queued, .. }) = running.filter(|running| !self.has_waiting_client(&running.queued)) {
+        if let Some(Waiting { queued, .. }) =
+            running.filter(|running| !self.has_waiting_client(&running.queued))
+        {
             self.proposals.forget(queued.id);
             self.costly.running = None;
             self.costly.is_holding = false;

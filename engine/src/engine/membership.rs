@@ -282,7 +282,9 @@ impl Engine {
         if self.departure.is_unconfirmed && self.integrity.is_disputed() {
             self.departure = Departure::default();
             self.raft.resume();
-        } else if self.departure.is_known_to_peer && since.plus_ms(self.config.election_timeout_ms) <= self.now {
+        } else if self.departure.is_known_to_peer
+            && since.plus_ms(self.config.election_timeout_ms) <= self.now
+        {
             self.departure.is_reported = true;
             probe!("member_left");
             self.effects.is_removed = true;

@@ -24,10 +24,10 @@ test_each_file::test_each_path! { in "./engine/src/engine/testscripts" => run }
 
 fn run(path: &std::path::Path) {
     let _probe = path
-        .ends_with("snapshot_under_way_keeps_no_more_than_its_share")
+        .ends_with("inflight_snapshot_log_retention_is_bounded")
         .then(|| crate::simulation::require_probe("follower_given_up"));
     let _probe = path
-        .ends_with("snapshot_under_way_keeps_the_log_after_it")
+        .ends_with("inflight_snapshot_retains_log")
         .then(|| crate::simulation::require_probe("log_kept_for_snapshot"));
     goldenscript::run(&mut Cluster::default(), path).expect("the script can be read");
 }

@@ -105,8 +105,7 @@ impl CompactionScan {
         found.removed.take_if(|removed| removed.len() > self.removed_max);
         let is_at_end = self.next == start;
         if found.removed.is_none() || is_at_end && self.is_small {
-            self.eager =
-                Some(HashKv::begin(&self.before, last).expect("the revision was not yet compacted"));
+            self.eager = Some(HashKv::begin(&self.before, last).expect("the revision was not yet compacted"));
         }
         !is_at_end || self.eager.is_some()
     }

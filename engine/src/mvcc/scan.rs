@@ -63,7 +63,9 @@ impl Scan {
             (ScanPosition::End | ScanPosition::Full(_), _) => return Vec::new(),
             (ScanPosition::Start, _) => self.request.range.clone(),
             (ScanPosition::After(key), SortOrder::Descend) => before(&self.request.range, key),
-            (ScanPosition::After(key), SortOrder::None | SortOrder::Ascend) => after(&self.request.range, key),
+            (ScanPosition::After(key), SortOrder::None | SortOrder::Ascend) => {
+                after(&self.request.range, key)
+            }
         };
         let index = &self.view.index;
         let mut found = Vec::new();

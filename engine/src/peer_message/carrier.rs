@@ -41,7 +41,8 @@ impl From<Message> for PeerBody {
             Message::Report(report) => {
                 let Report { is_full, is_stalled, is_in_cooldown, has_good_links, is_damaged, .. } = report;
                 let supports_witness = report.protocol >= Protocol::WITNESS;
-                let flags = [is_full, is_stalled, is_in_cooldown, has_good_links, is_damaged, supports_witness];
+                let flags =
+                    [is_full, is_stalled, is_in_cooldown, has_good_links, is_damaged, supports_witness];
                 let mut numbers = vec![REPORT, report.probed_at.as_ms()];
                 numbers.extend(report.latency_ms);
                 numbers.extend(flags.map(u64::from));

@@ -261,7 +261,8 @@ impl Reader {
     }
 
     fn read_own_alarms(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
-        let (members, header) = (read_member_ids(&mut from)?, self.header.as_mut().expect("the header was read"));
+        let (members, header) =
+            (read_member_ids(&mut from)?, self.header.as_mut().expect("the header was read"));
         if !members.iter().all(|&member| header.alarms.contains(&Alarm { kind: AlarmKind::NoSpace, member }))
         {
             return Err(from.error("own alarms", "one is not among the header's alarms"));

@@ -1,4 +1,5 @@
-//! Divides a member's memory budget. No other code computes a fraction of it (docs/storage.md#memory-budget).
+//! Divides a member's memory budget. No other code computes a fraction of it.
+//! See docs/thresholds.md#division-of-the-memory-budget.
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;

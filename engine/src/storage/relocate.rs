@@ -17,7 +17,8 @@ const SEARCHED_FILES_MAX: usize = 64;
 /// guess, which must be relocated in address order. Returns how many kept values it has found.
 pub fn relocate(state: &mut State, number: u64, data: &[u8], guessed: &[u64]) -> usize {
     let (view, files) = (state.mvcc.current(), state.values().files.as_ref().expect("the state is paged"));
-    let at = files.values.iter().position(|file| file.number() == number).expect("the manifest lists the file");
+    let at =
+        files.values.iter().position(|file| file.number() == number).expect("the manifest lists the file");
     let start = at.checked_sub(1).map_or(0, |previous| files.values[previous].span().end);
     let next = files.values[at + 1..].iter().find(|file| !guessed.contains(&file.number()));
     let mut search = Search::new(data, start);

@@ -34,7 +34,11 @@ impl<'a> Audited<'a> {
         {
             return None;
         }
-        Some(Audited { audit, user: name(caller).to_owned(), is_administrative: is_administrative_request(request) })
+        Some(Audited {
+            audit,
+            user: name(caller).to_owned(),
+            is_administrative: is_administrative_request(request),
+        })
     }
 
     pub(crate) fn decided(&self, refusal: Option<&RequestError>) {

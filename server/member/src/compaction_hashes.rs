@@ -79,7 +79,11 @@ impl CompactionHashes {
 }
 
 /// Runs one step per job, so that long reads can run in between.
-fn run_scan(mut scan: CompactionScan, readers: Arc<dyn Readers>, done: watch::Sender<Option<Arc<Compaction>>>) {
+fn run_scan(
+    mut scan: CompactionScan,
+    readers: Arc<dyn Readers>,
+    done: watch::Sender<Option<Arc<Compaction>>>,
+) {
     if scan.step(KEYS_PER_STEP) {
         Arc::clone(&readers).run(Box::new(move || run_scan(scan, readers, done)));
     } else {

@@ -297,7 +297,12 @@ impl MemberHandle {
     }
 
     /// Like `request_as`, but the caller evaluates a read.
-    pub(crate) async fn submit_as(&self, proof: &Proof, request: Request, require_leader: bool) -> Completion {
+    pub(crate) async fn submit_as(
+        &self,
+        proof: &Proof,
+        request: Request,
+        require_leader: bool,
+    ) -> Completion {
         let caller = match proof {
             Proof::None => Caller::Anonymous,
             proof => match self.caller(proof).await {

@@ -162,7 +162,8 @@ impl Reservation {
 
     pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let ReservationState::Queued(ticket) = self.place {
-            self.place = self.account.ledger().poll_reservation(self.purpose, self.size_bytes, ticket, cx.waker());
+            self.place =
+                self.account.ledger().poll_reservation(self.purpose, self.size_bytes, ticket, cx.waker());
             probe!("memory_granted_after_a_wait", self.is_granted());
         }
         if self.is_granted() { Poll::Ready(()) } else { Poll::Pending }

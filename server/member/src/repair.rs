@@ -148,7 +148,12 @@ impl Repairer {
     }
 
     /// Asks all peers at once, so that one that is down causes no delay.
-    async fn fetch_from_peers(&self, state: &StateView, stubs: &mut [&mut RecordRef], verdicts: &mut [Verdict]) {
+    async fn fetch_from_peers(
+        &self,
+        state: &StateView,
+        stubs: &mut [&mut RecordRef],
+        verdicts: &mut [Verdict],
+    ) {
         let is_wanted = |at: &usize| !stubs[*at].is_loaded() && verdicts[*at] != Verdict::Compacted;
         let wanted: Vec<usize> = (0..stubs.len()).filter(is_wanted).collect();
         let values = wanted.iter().map(|at| wanted_value(stubs[*at])).collect();

@@ -100,7 +100,9 @@ mod tests {
             [(1, RequestError::Timeout), (0, RequestError::NoSpace), (2, RequestError::Corrupt)]
         {
             replies.answer(ids[id], Completion::Done(Err(error)));
-            let Ok(Completion::Done(Err(found))) = waiting[id].try_recv() else { panic!("no answer to {id}") };
+            let Ok(Completion::Done(Err(found))) = waiting[id].try_recv() else {
+                panic!("no answer to {id}")
+            };
             assert_eq!(found, error);
         }
         assert_eq!(replies.ring.len(), 0);

@@ -41,9 +41,7 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
         // that is temporarily leaderless.
         (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
         (_, false) if own.history.supersedes(&theirs.history) => Verdict::Continue,
-        (true, true) if own.history.supersedes(&theirs.history) && has_no_later_writes => {
-            Verdict::Continue
-        }
+        (true, true) if own.history.supersedes(&theirs.history) && has_no_later_writes => Verdict::Continue,
         _ => Verdict::Alarm,
     };
     Some((index, verdict))

@@ -85,8 +85,9 @@ impl Driver {
     pub fn entries_from(&self, index: u64) -> Vec<LogEntry> {
         let log = &self.raw.raft.raft_log;
         let first = index.max(log.first_index()).max(self.raw.store().first());
-        let entries =
-            log.entries(first, None, GetEntriesContext::empty(false)).expect("retained entries are in memory");
+        let entries = log
+            .entries(first, None, GetEntriesContext::empty(false))
+            .expect("retained entries are in memory");
         entries.iter().map(entry_from_raft).collect()
     }
 

@@ -138,7 +138,8 @@ impl Service {
         Unloaded { item, source }: Unloaded<Reply>,
     ) -> Result<StreamedResponse, ReadError> {
         let header = self.header(item.revision, item.term);
-        let measured = self.member.run_on_reader(move || StreamedResponse::of_reply(header, item.response)).await;
+        let measured =
+            self.member.run_on_reader(move || StreamedResponse::of_reply(header, item.response)).await;
         let mut response = measured.map_err(|error| source.reported(error.into()))?;
         response.load_from(source).await?;
         Ok(response)

@@ -154,9 +154,11 @@ impl WatchStream {
     fn take_front(&mut self) -> WatchResponse<Events> {
         let (response, bytes) = match self.front.as_mut().and_then(QueuedResponse::split_first_revision) {
             Some(first) => (first, 0),
-            None => {
-                self.front.take().map(|front| (front.response, front.size_bytes)).expect("the front response was prepared")
-            }
+            None => self
+                .front
+                .take()
+                .map(|front| (front.response, front.size_bytes))
+                .expect("the front response was prepared"),
         };
         self.taken(&response, bytes);
         response.map_events(|events| match events {

@@ -188,8 +188,12 @@ impl MainLoop {
         for (verdict, snapshot) in verdicts.into_iter().zip(self.offered.drain(..)) {
             match verdict {
                 SnapshotVerdict::Installed => drop(self.sinks.log.send(LogJob::NameSnapshot(snapshot))),
-                SnapshotVerdict::NotNeeded => drop(snapshot.receiver.send(InstallOutcome::NotNeeded(snapshot.file))),
-                SnapshotVerdict::Refused => drop(snapshot.receiver.send(InstallOutcome::Refused(snapshot.file))),
+                SnapshotVerdict::NotNeeded => {
+                    drop(snapshot.receiver.send(InstallOutcome::NotNeeded(snapshot.file)))
+                }
+                SnapshotVerdict::Refused => {
+                    drop(snapshot.receiver.send(InstallOutcome::Refused(snapshot.file)))
+                }
             }
         }
     }

@@ -6,7 +6,7 @@ use super::start_error::StartError;
 use super::{Deps, Member};
 use crate::admission::Admission;
 use crate::background::Background;
-use crate::background::log_task::{LogTask, DiskSpace};
+use crate::background::log_task::{DiskSpace, LogTask};
 use crate::callers::Proof;
 use crate::compaction_hashes::CompactionHashes;
 use crate::handle::{Flags, MemberHandle, Origin};

@@ -112,7 +112,13 @@ impl Ledger {
     }
 
     /// Polls a queued reservation. If it is still waiting, stores `waker`.
-    pub(super) fn poll_reservation(&mut self, purpose: Use, size_bytes: u64, ticket: Ticket, waker: &Waker) -> ReservationState {
+    pub(super) fn poll_reservation(
+        &mut self,
+        purpose: Use,
+        size_bytes: u64,
+        ticket: Ticket,
+        waker: &Waker,
+    ) -> ReservationState {
         let part = &mut self.parts[purpose as usize];
         if let Some(kept) = part.waiting.get_mut(&(size_bytes, ticket)) {
             *kept = Some(waker.clone());
@@ -157,6 +163,10 @@ impl Ledger {
         let part = &mut self.parts[purpose as usize];
         part.used_bytes[lane as usize] += size_bytes;
         part.granted.insert(ticket, lane);
-        part.waiting.remove(&(size_bytes, ticket)).expect("the ticket is queued").into_iter().for_each(Waker::wake);
+        part.waiting
+            .remove(&(size_bytes, ticket))
+            .expect("the ticket is queued")
+            .into_iter()
+            .for_each(Waker::wake);
     }
 }

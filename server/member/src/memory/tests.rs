@@ -127,7 +127,8 @@ fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
         for step in 0..200 {
             clients.step(step);
             let (granted, ledger) = (clients.poll(step), clients.account.ledger());
-            let held = |purpose| clients.sizes(purpose, |place| matches!(place, ReservationState::Granted(_)));
+            let held =
+                |purpose| clients.sizes(purpose, |place| matches!(place, ReservationState::Granted(_)));
             let held_bytes = Use::ALL.map(|purpose| held(purpose).iter().sum::<u64>());
             assert_eq!(Use::ALL.map(|purpose| ledger.used_bytes(purpose)), held_bytes, "{replay}");
             let free_bytes = ledger.capacity_bytes.saturating_sub(held_bytes.iter().sum());
@@ -141,7 +142,10 @@ fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
                     // Lowering the capacity revokes nothing, so the bound holds only at the time of a grant.
                     let is_bounded =
                         sizes.iter().sum::<u64>() <= lane_bytes || lane == Lane::Fifo && sizes.len() == 1;
-                    assert!(is_bounded || !granted.contains(&(purpose, ReservationState::Granted(lane))), "{replay}");
+                    assert!(
+                        is_bounded || !granted.contains(&(purpose, ReservationState::Granted(lane))),
+                        "{replay}"
+                    );
                     (sizes.len(), lane_bytes.saturating_sub(sizes.iter().sum()))
                 });
                 let room_bytes = in_turn.1.min(free_bytes.saturating_sub(ledger.unreserved_bytes));

@@ -143,7 +143,8 @@ impl Chunks {
         let writer =
             Writer::sequential(outgoing.meta.clone(), outgoing.state.clone()).resuming_at(resume_revision);
         let (current, next, ahead, remainder) = Default::default();
-        let mut pieces = Chunks { writer, loader, resume_revision, offset: 0, current, next, ahead, remainder };
+        let mut pieces =
+            Chunks { writer, loader, resume_revision, offset: 0, current, next, ahead, remainder };
         pieces.current = pieces.cut().await?;
         pieces.next = pieces.cut().await?;
         Ok(pieces)

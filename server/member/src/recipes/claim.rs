@@ -4,7 +4,7 @@
 //! therefore runs in its own task until it is granted or withdrawn, even if the RPC is canceled. A claim that cannot be
 //! withdrawn because there is no quorum expires with its lease.
 
-use super::queue::{Joined, QueueEntry, Queue};
+use super::queue::{Joined, Queue, QueueEntry};
 use super::{Refusal, ask};
 use crate::handle::MemberHandle;
 use bytes::Bytes;
@@ -127,8 +127,11 @@ async fn turn(
         let told = place.put(member, asked_value.clone(), session.lease()).await?;
         told.ok_or(asked.if_lost)?;
     }
-    let reached =
-        if *is_first { joined.clone() } else { queue.wait_until_first(member, place).await?.ok_or(asked.if_lost)? };
+    let reached = if *is_first {
+        joined.clone()
+    } else {
+        queue.wait_until_first(member, place).await?.ok_or(asked.if_lost)?
+    };
     let QueueEntry { key, create_revision } = place;
     let (key, create_revision) = (key.clone(), *create_revision);
     Ok(Acquired { key, create_revision, lease: session.lease(), joined, reached })

@@ -1,7 +1,7 @@
 //! Elections: the first candidate in the queue is the leader, and its key holds the proclaimed value.
 
 use super::claim::{Acquired, Claim, claim, grant};
-use super::queue::{QueueEntry, Queue};
+use super::queue::{Queue, QueueEntry};
 use super::{Refusal, ask};
 use crate::handle::MemberHandle;
 use bytes::Bytes;

@@ -137,7 +137,9 @@ impl MissingFiles {
     async fn cover_wal(&self) {
         let applied = self.member.status().applied;
         let is_due = async || {
-            self.single_member_manifests().await.is_some_and(|names| names.iter().all(|name| name.index < applied))
+            self.single_member_manifests()
+                .await
+                .is_some_and(|names| names.iter().all(|name| name.index < applied))
         };
         if !self.member.health().is_out_of_space && is_due().await {
             self.member.renew_files(1);

@@ -56,7 +56,9 @@ pub struct Meta {
 /// Identifies a data directory to an archiver. It is a hash, because the incarnation is a peer's credential.
 pub(crate) fn fingerprint(incarnation: Incarnation) -> u64 {
     use sha2::{Digest, Sha256};
-    u64::from_le_bytes(*Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("a digest has 32 bytes"))
+    u64::from_le_bytes(
+        *Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("a digest has 32 bytes"),
+    )
 }
 
 /// The reason why a data directory cannot be used. The directory was not modified.

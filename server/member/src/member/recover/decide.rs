@@ -91,7 +91,7 @@ pub(super) fn running_peer_risk(peers: &[(Url, Peer)]) -> Option<Risk> {
 /// members that have those values would be replaced.
 pub(super) fn unreadable(count: Result<u64, String>) -> Option<Risk> {
     let remedy = "choose another member, or start this one beside another so that it repairs its values. If no other is left, see \
-                  docs/storage.md#salvage";
+                  docs/disaster-recovery.md#salvage";
     match count {
         Ok(0) => None,
         Ok(count) => risk(format!("{count} values are unreadable"), remedy),

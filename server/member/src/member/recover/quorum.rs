@@ -12,7 +12,7 @@ impl Recovery<'_> {
         Box::pin(async move {
             let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else {
                 return Err(
-                    "this member has no usable data; choose another, or see docs/storage.md#salvage and \
+                    "this member has no usable data; choose another, or see docs/disaster-recovery.md#salvage and \
                             docs/backup.md#restoring-a-cluster"
                         .into(),
                 );

@@ -139,7 +139,8 @@ struct Receiving {
 
 impl Receiving {
     fn starting() -> Receiving {
-        let (dir, metrics, clock) = (TempDir::new().expect("a directory"), Metrics::new(), FastClock::default());
+        let (dir, metrics, clock) =
+            (TempDir::new().expect("a directory"), Metrics::new(), FastClock::default());
         let ((queries, mut asked), taken) = (mpsc::channel(1), Arc::<AtomicU64>::default());
         let told = Arc::clone(&taken);
         tokio::spawn(async move {

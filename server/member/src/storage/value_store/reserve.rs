@@ -87,7 +87,8 @@ impl Reserve {
         let capacity_bytes = free_bytes
             .map(|free_bytes| free_bytes.saturating_add(files_bytes).saturating_sub(WAL_GROWTH_BYTES));
         self.capacity_bytes.store(capacity_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
-        let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < AMPLE_FREE_BYTES + 4 * needed_bytes);
+        let is_filling =
+            free_bytes.is_some_and(|free_bytes| free_bytes < AMPLE_FREE_BYTES + 4 * needed_bytes);
         if is_filling {
             needed_bytes += self.manifest_bytes().await;
         }

@@ -4,7 +4,7 @@
 //! The WAL has no index on disk. Instead, the writer and recovery record *spans*: runs of complete, durable
 //! records.
 
-use super::{WalConfig, starts_at_or_before, segment_path};
+use super::{WalConfig, segment_path, starts_at_or_before};
 use crate::disk::{Context, Disk, DiskError};
 use crate::storage::pending_reads::PendingReads;
 use detcd_engine::raft::{LogRead, LogRecord};

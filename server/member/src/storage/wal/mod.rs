@@ -398,7 +398,12 @@ fn header(
 }
 
 /// Whether a segment has a valid header, and the log before it ends at `index` or earlier.
-async fn starts_at_or_before(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64) -> Result<bool, DiskError> {
+async fn starts_at_or_before(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    number: u64,
+    index: u64,
+) -> Result<bool, DiskError> {
     let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
     let file = disk.open(&path).await.context("open", &path)?;
     let header = match file.read_at(0, HEADER_BYTES).await.context("read", &path) {

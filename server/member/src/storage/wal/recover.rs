@@ -1,6 +1,6 @@
 //! WAL recovery at startup.
 
-use super::{Markers, Segment, Spans, Wal, WalConfig, starts_at_or_before, segment_numbers, segment_path};
+use super::{Markers, Segment, Spans, Wal, WalConfig, segment_numbers, segment_path, starts_at_or_before};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
@@ -135,7 +135,9 @@ pub(crate) async fn open_with(
         let next =
             numbers.windows(2).position(|pair| segment_path(&config.dir, pair[0]) == path).map(|at| at + 1);
         match next {
-            Some(next) if is_corrupt && starts_at_or_before(&**disk, &config, numbers[next], obsolete).await? => {
+            Some(next)
+                if is_corrupt && starts_at_or_before(&**disk, &config, numbers[next], obsolete).await? =>
+            {
                 first = next
             }
             _ => return Err(OpenError::Segment { path, cause }),

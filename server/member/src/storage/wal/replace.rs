@@ -3,8 +3,8 @@
 use super::marker::{Markers, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
 use super::{
-    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, starts_at_or_before, header, list_segments,
-    make_file, segment_numbers, segment_path,
+    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, header, list_segments, make_file,
+    segment_numbers, segment_path, starts_at_or_before,
 };
 use crate::disk::{Context, Disk, DiskError, read_around_errors};
 use crate::storage::data_dir::Meta;
