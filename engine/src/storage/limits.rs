@@ -159,6 +159,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn manual_states_the_fractions() {
+        let manual = include_str!("../../../docs/thresholds.md");
+        // No cap applies at this size, and every fraction of it is whole.
+        let whole_bytes = 960 * MIB;
+        let (limits, parts) = (Limits::of_budget(whole_bytes), Parts::of(whole_bytes));
+        for (size_bytes, text) in [
+            (limits.records_bytes, "| Index | {} of the budget"),
+            (whole_bytes - limits.index_bytes, "must also leave {} of the budget"),
+            (whole_bytes - limits.index_peak_bytes, "| All but {} of the budget"),
+            (limits.buffer_bytes, "| Write buffer | {} of the budget"),
+            (limits.cache_bytes, "| What is free, up to {} of the budget"),
+            (limits.spare_bytes(u64::MAX), "with tombstones, and at least {} of the budget"),
+            (limits.account_bytes_min, "the write buffers, and at least {} of the budget"),
+            (limits.queue_bytes, "compare over a range | {} of the budget"),
+            (limits.guaranteed_bytes, "and connections | {} of the budget"),
+            (limits.read_bytes_max(whole_bytes), "One read may take {} of it"),
+            (parts.work_bytes, "three times their size | {} of the account"),
+            (parts.work_bytes, "sort or compare | {} of the account"),
+            (parts.loads_bytes, "read from disk | {} of the account"),
+            (parts.responses_bytes, "for their clients | {} of the account"),
+            (parts.unreserved_bytes, "or {} of the account less what reads hold"),
+        ] {
+            let denominator = (1..).find(|it| size_bytes * it % whole_bytes == 0).unwrap();
+            let text = text.replace("{}", &format!("{}/{denominator}", size_bytes * denominator / whole_bytes));
+            assert!(manual.contains(&text), "docs/thresholds.md does not say {text:?}");
+        }
+    }
+
+    #[test]
     fn index_log_buffers_and_account_fit_in_budget() {
         for memory_bytes in (0..10).flat_map(|doublings| [128, 192].map(|size| (size * MIB) << doublings)) {
             let limits = Limits::of_budget(memory_bytes);

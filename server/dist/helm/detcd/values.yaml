@@ -56,7 +56,7 @@ service:
   annotations: {}
 
 persistence:
-  # Allow five times the data size plus 256 MiB (docs/tuning.md#disk-space). The data can reach 2 GiB unless
+  # Allow at least three times the quota plus 512 MiB (docs/tuning.md#disk-space). The quota is 2 GiB unless
   # --quota-backend-bytes is set. StatefulSets do not allow changing this value later.
   size: 12Gi
   # Write latency depends on this disk. Empty selects the default StorageClass.
