@@ -26,6 +26,7 @@ mod tolerance;
 mod two_histories;
 mod users;
 mod verdict;
+mod walk;
 mod witness_loss;
 
 use crate::case::Case;
@@ -44,7 +45,7 @@ use crate::served::{Links, Tier};
 use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::workload::client::Client;
-use crate::workload::{self, Role};
+use crate::workload::{self, Load, Role};
 use detcd_engine::simulation::{Tunable, retune, take_probes};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
@@ -166,6 +167,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         run.restore_or_last_phases(&handles).await?;
         run.accident_is_contained(&handles).await?;
         run.recovery_survives_mistakes(&handles).await?;
+        run.walk_matches_model(&handles).await?;
     } else {
         run.phase.end();
         [readers, watchers, clients].iter().flatten().chain(&rot).for_each(JoinHandle::abort);
@@ -321,27 +323,31 @@ impl Run {
         }
     }
 
+    fn client(&self, place: usize, load: &Arc<Load>, calls_max: Option<u64>) -> Client {
+        Client {
+            place,
+            transport: self.client_transport(&format!("client/{place}"), Some(place)),
+            history: self.history.clone(),
+            event_log: self.event_log.clone(),
+            load: Arc::clone(load),
+            stream: self.swarm.seed.stream(&format!("client/{place}")),
+            trace: self.trace.clone(),
+            phase: self.phase.clone(),
+            member: 0,
+            values: 0,
+            calls_left: calls_max,
+            session: 0,
+            sessions: self.swarm.seed.stream(&format!("client/{place}/hands")),
+        }
+    }
+
     /// Starts the clients. Returns the tasks of the watchers, which read until the run ends, and those of the
     /// others.
     fn start_clients(&self, calls_max: Option<u64>) -> (Vec<JoinHandle<()>>, Vec<JoinHandle<()>>) {
         let load = Arc::new(self.swarm.load.clone());
         let (mut watchers, mut others) = (Vec::new(), Vec::new());
         for (place, role) in load.clients.iter().enumerate() {
-            let mut client = Client {
-                place,
-                transport: self.client_transport(&format!("client/{place}"), Some(place)),
-                history: self.history.clone(),
-                event_log: self.event_log.clone(),
-                load: Arc::clone(&load),
-                stream: self.swarm.seed.stream(&format!("client/{place}")),
-                trace: self.trace.clone(),
-                phase: self.phase.clone(),
-                member: 0,
-                values: 0,
-                calls_left: calls_max,
-                session: 0,
-                sessions: self.swarm.seed.stream(&format!("client/{place}/hands")),
-            };
+            let mut client = self.client(place, &load, calls_max);
             let home = self.cluster.links().map(|links| links.client(place));
             if place == 0 && self.swarm.raises_alarms {
                 others.push(spawn_at(home, workload::alarms::run(client.concurrent_session())));

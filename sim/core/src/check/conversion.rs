@@ -12,7 +12,7 @@ pub(super) fn key_range(range: &KeyRange) -> reference::KeyRange {
     reference::KeyRange::new(key, range_end)
 }
 
-pub(super) fn range(range: &engine::RangeRequest) -> reference::Range {
+pub(crate) fn range(range: &engine::RangeRequest) -> reference::Range {
     reference::Range {
         keys: key_range(&range.range),
         limit: i64::try_from(range.limit).unwrap_or(i64::MAX),
@@ -126,7 +126,7 @@ pub(crate) fn permission(permission: engine::Permission) -> (Opens, reference::K
 }
 
 /// Converts a request that can create a revision. Returns `None` for other requests.
-pub(super) fn write(request: &engine::Request) -> Option<reference::Write> {
+pub(crate) fn write(request: &engine::Request) -> Option<reference::Write> {
     Some(match request {
         engine::Request::Put(asked) => reference::Write::Put(put(asked)),
         engine::Request::DeleteRange(asked) => reference::Write::DeleteRange(delete(asked)),
@@ -136,7 +136,7 @@ pub(super) fn write(request: &engine::Request) -> Option<reference::Write> {
     })
 }
 
-pub(super) fn found(found: &engine::RangeResponse) -> reference::Found {
+pub(crate) fn found(found: &engine::RangeResponse) -> reference::Found {
     let mut kvs: Vec<reference::KeyValue> = found.kvs.iter().map(key_value).collect();
     if found.keys_only {
         kvs.iter_mut().for_each(|is| (is.value, is.lease) = (Bytes::new(), 0));
@@ -166,7 +166,7 @@ fn txn_answer(answer: &engine::TxnResponse) -> reference::TxnAnswer {
 }
 
 /// Converts the response to a write. Returns `None` for other responses.
-pub(super) fn answer(response: &engine::Response) -> Option<reference::Answer> {
+pub(crate) fn answer(response: &engine::Response) -> Option<reference::Answer> {
     Some(match response {
         engine::Response::Put(prev_kv) => reference::Answer::Put(prev_kv.as_ref().map(key_value)),
         engine::Response::DeleteRange(answer) => reference::Answer::DeleteRange(deleted(answer)),

@@ -87,6 +87,7 @@ promises! {
     OneHistory "one_history" "members that reach each other serve one history";
     NothingOverwritten "nothing_overwritten" "committed data on a disk is replaced only by its continuation";
     NoFalseAlarm "no_false_alarm" "a member reports two histories only after a fork";
+    Model "model" "sequential requests have the results of the model";
     Recovery "recovery" "a recovery command keeps the old data, stops at a mistake, and finishes when it is repeated";
 }
 

@@ -48,6 +48,12 @@ impl Cluster {
         self.add(place, as_learner).await;
     }
 
+    /// Removes the member on machine `place`, which may then exit.
+    pub(crate) async fn remove(&self, place: usize) {
+        self.may_leave(place);
+        self.remove_all_at(place).await;
+    }
+
     /// Adds a voter on a machine that has an empty disk.
     pub(crate) async fn add(&self, place: usize, as_learner: bool) {
         let (new, peer_urls) = self.next_member(place);

@@ -89,9 +89,23 @@ impl<'a> Scenario<'a> {
 
     /// The clusters of a scenario have the same flags, and therefore the same IDs.
     fn cluster(&mut self, machines: usize, founders: usize, restoration: Option<Restoration>) -> Run {
+        let swarm = self.swarm(machines);
+        self.found(swarm, founders, restoration)
+    }
+
+    /// Creates a cluster whose settings `configure` has changed. Its members are down.
+    pub(super) fn configured_cluster(&mut self, configure: impl FnOnce(&mut Swarm)) -> Run {
+        let mut swarm = self.swarm(self.members);
+        configure(&mut swarm);
+        self.found(swarm, self.members, None)
+    }
+
+    fn swarm(&mut self, machines: usize) -> Swarm {
         let Swarm { rejoins, skips_pre_votes, .. } = *self.features;
-        let standard = Case::standard(self.stream.any(), 0).swarm;
-        let swarm = Swarm { members: machines, rejoins, skips_pre_votes, ..standard };
+        Swarm { members: machines, rejoins, skips_pre_votes, ..Case::standard(self.stream.any(), 0).swarm }
+    }
+
+    fn found(&self, swarm: Swarm, founders: usize, restoration: Option<Restoration>) -> Run {
         let cluster = Cluster::with_spares(founders, restoration, &swarm, self.trace);
         madsim::task::spawn(cluster.network().clone().deliver_all());
         self.handles.add(&cluster);

@@ -89,7 +89,12 @@ impl Run {
         Ok(true)
     }
 
-    fn corrupt(&self, place: usize, files: &[DamagedFile], stream: &mut Stream) -> Option<PathBuf> {
+    pub(super) fn corrupt(
+        &self,
+        place: usize,
+        files: &[DamagedFile],
+        stream: &mut Stream,
+    ) -> Option<PathBuf> {
         let (machine, file) = (self.cluster.machine(place), stream.pick(files));
         let at_per_million = stream.pick(&[0, 300_000, 700_000, 999_999]);
         match stream.pick(&Flaw::ALL) {

@@ -20,7 +20,7 @@ pub async fn run(mut client: Client) {
 }
 
 /// Draws a range request. `newest` is the latest revision that the client has seen.
-pub(super) fn draw(client: &mut Client, newest: i64) -> RangeRequest {
+pub(crate) fn draw(client: &mut Client, newest: i64) -> RangeRequest {
     let range = match client.stream.index(6) {
         0 => everything(),
         1 => prefix(b"set/"),

@@ -26,7 +26,7 @@ pub async fn run(mut client: Client) {
     }
 }
 
-fn draw(client: &mut Client, newest: i64, depth: usize) -> Txn {
+pub(crate) fn draw(client: &mut Client, newest: i64, depth: usize) -> Txn {
     let compares = (0..client.stream.index(4)).map(|_| compare(client, newest)).collect();
     let branch = |client: &mut Client| {
         (0..client.stream.index(OPS_MAX + 1)).map(|_| op(client, newest, depth)).collect()

@@ -1,0 +1,93 @@
+//! The faults between the walk's requests. Each ends with a cluster that serves again.
+
+use super::Walk;
+use crate::check::Promise;
+use crate::disk::DamagedFile;
+use crate::workload::keys::prefix;
+use detcd_engine::request::{DeleteRangeRequest, Request};
+use madsim::time::sleep;
+use std::time::Duration;
+
+/// About the number of disk operations in a start that fetches the state from a peer.
+const REPAIR_OPERATIONS_MAX: u64 = 150;
+
+impl Walk {
+    /// Changes the leader, or restarts one or all members.
+    pub(super) async fn interrupt(&mut self) -> Result<(), String> {
+        let (place, cluster) = (self.any_member(), self.run.cluster.clone());
+        match self.stream.index(6) {
+            0 => _ = cluster.kill(place),
+            1 => _ = cluster.abort(place),
+            2 if cluster.stop(place) => cluster.clone().start_when_stopped(place).await,
+            3 | 4 => self.present.iter().for_each(|place| _ = cluster.kill(*place)),
+            _ => return self.move_leader().await,
+        }
+        self.present.iter().for_each(|place| cluster.start(*place));
+        self.wait_until_ready().await
+    }
+
+    pub(super) async fn move_leader(&mut self) -> Result<(), String> {
+        let successor = self.any_follower();
+        self.send_valid(self.leader(), Request::MoveLeader(self.run.cluster.id(successor))).await?;
+        self.wait_until_ready().await
+    }
+
+    /// A follower misses some requests, and often needs a snapshot afterwards.
+    pub(super) async fn let_a_follower_lag(&mut self) -> Result<(), String> {
+        let place = self.any_follower();
+        let (network, absent) = (self.run.cluster.network().clone(), self.run.cluster.id(place));
+        for other in self.present.iter().map(|other| self.run.cluster.id(*other)).filter(|id| *id != absent) {
+            network.cut(absent, other, Duration::MAX);
+            network.cut(other, absent, Duration::MAX);
+        }
+        self.continue_without(place).await?;
+        network.heal();
+        self.wait_until_ready().await?;
+        self.audit(place).await
+    }
+
+    /// A follower's file is corrupted while it is down, and it loses power repeatedly during the repair.
+    pub(super) async fn corrupt_a_follower(&mut self) -> Result<(), String> {
+        let (place, cluster) = (self.any_follower(), self.run.cluster.clone());
+        cluster.abort(place);
+        let files = [DamagedFile::Log, DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot];
+        self.run.corrupt(place, &files, &mut self.stream);
+        self.continue_without(place).await?;
+        let machine = cluster.machine(place);
+        for _ in 0..self.stream.index(6) {
+            cluster.start(place);
+            machine.interrupt_after(self.stream.within(0..REPAIR_OPERATIONS_MAX));
+            let is_starting = || !machine.is_down() && cluster.handle(place).is_none();
+            let how = || format!("member {place} did not repair its files");
+            self.run.until(Promise::Starts, || is_starting().then(how)).await?;
+            machine.cancel_power_failure();
+            cluster.kill(place);
+        }
+        cluster.start(place);
+        // A member that has lost the end of its WAL restarts once more, after the leader has told it so.
+        sleep(self.run.swarm.knobs.election_timeout()).await;
+        self.wait_until_ready().await?;
+        self.audit(place).await
+    }
+
+    async fn continue_without(&mut self, place: usize) -> Result<(), String> {
+        self.present.retain(|other| *other != place);
+        self.send_some_requests().await?;
+        // These entries change nothing and pass a NOSPACE alarm, but displace the others from the log.
+        let delete = DeleteRangeRequest { range: prefix(&[b'z'; 100]), prev_kv: false };
+        for _ in 0..self.stream.pick(&[0, 10, 60]) {
+            self.apply(Request::DeleteRange(delete.clone())).await?;
+        }
+        self.present.push(place);
+        Ok(())
+    }
+
+    pub(super) fn leader(&self) -> usize {
+        self.run.cluster.leader().expect("the cluster is ready").0
+    }
+
+    fn any_follower(&mut self) -> usize {
+        let leader = self.leader();
+        self.stream.pick(&Vec::from_iter(self.present.iter().copied().filter(|place| *place != leader)))
+    }
+}

@@ -1,0 +1,58 @@
+//! The walk's membership changes.
+
+use super::{Walk, require_equal};
+use crate::check::Promise;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::MembershipChange;
+use detcd_engine::request::{Request, RequestError};
+use futures_util::future::join;
+use madsim::time::{sleep, timeout};
+use std::time::Duration;
+
+const UNKNOWN: MemberId = MemberId(0x1234);
+/// Long enough for a power failure to fall between any two steps of a commit.
+const SLOW_SYNC: Duration = Duration::from_millis(40);
+/// The strict reconfiguration check requires members that have been connected for this long.
+const CONNECTED_FOR: Duration = Duration::from_secs(5);
+
+impl Walk {
+    pub(super) async fn request_invalid_membership_change(&mut self) -> Result<(), String> {
+        let (place, size) = (self.any_member(), self.present.len());
+        let member = |place| self.run.cluster.registered_at(place).expect("no member was removed");
+        let (id, peer_urls) = (member(place).id, member((place + 1) % size).peer_urls);
+        let (change, error) = match self.stream.index(4) {
+            0 => (MembershipChange::Update { id, peer_urls }, RequestError::PeerUrlExists),
+            1 => (MembershipChange::Update { id: UNKNOWN, peer_urls }, RequestError::MemberNotFound),
+            2 => (MembershipChange::Promote(id), RequestError::MemberNotLearner),
+            _ => (MembershipChange::Promote(UNKNOWN), RequestError::MemberNotFound),
+        };
+        // As in etcd, the leader checks a member's progress before it checks that it is a learner.
+        self.run.until(Promise::Converges, || self.run.diverging()).await?;
+        sleep(self.run.swarm.knobs.election_timeout()).await;
+        let place = self.any_member();
+        let result = self.send(place, Request::Membership(change.clone())).await;
+        require_equal(change, result.map(drop), Err(error))
+    }
+
+    /// Shrinks the cluster, sometimes to one member. The leader loses power during each removal.
+    pub(super) async fn remove_members(&mut self) -> Result<(), String> {
+        for _ in 0..self.stream.index(self.present.len()) {
+            let (place, leader, cluster) = (self.any_member(), self.leader(), self.run.cluster.clone());
+            sleep(CONNECTED_FOR).await;
+            cluster.machine(leader).slow_syncs(SLOW_SYNC, Duration::MAX);
+            let fails_after = SLOW_SYNC * self.stream.pick(&[1, 3, 5, 7]) / 2;
+            let power_failure = async {
+                sleep(fails_after).await;
+                cluster.kill(leader);
+                cluster.machine(leader).slow_syncs(Duration::ZERO, Duration::ZERO);
+                cluster.start(leader);
+            };
+            let removal = timeout(self.run.recovery(), join(cluster.remove(place), power_failure)).await;
+            removal.map_err(|_| Promise::Progress.broken(format!("member {place} was not removed")))?;
+            self.present.retain(|other| *other != place);
+            self.run.write(self.present[0]).await?;
+            self.wait_until_ready().await?;
+        }
+        Ok(())
+    }
+}

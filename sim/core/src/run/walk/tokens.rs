@@ -1,0 +1,69 @@
+//! The walk's user, who logs in and changes its password. No member may accept a token that this revoked.
+
+use super::Walk;
+use crate::check::Promise;
+use crate::workload::keys::everything;
+use detcd_engine::request::{AuthChange, AuthRequest, RangeRequest, Request, RequestError, Secret};
+use server_sim::callers::Proof;
+use server_sim::log_in::log_in;
+
+const USER: &str = "root";
+/// How many of the latest revoked tokens an audit tries.
+const AUDITED_MAX: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Tokens {
+    password: String,
+    valid: Vec<String>,
+    revoked: Vec<String>,
+}
+
+impl Walk {
+    /// The walk's other requests bypass auth.
+    pub(super) async fn enable_auth(&mut self) -> Result<(), String> {
+        let password = self.stream.any().to_string();
+        for change in [
+            AuthChange::UserAdd { name: USER.to_owned(), password: Some(Secret::new(password.clone())) },
+            AuthChange::UserGrantRole { user: USER.to_owned(), role: USER.to_owned() },
+            AuthChange::Enable,
+        ] {
+            self.send_valid(0, Request::Auth(AuthRequest::Change(change))).await?;
+        }
+        self.tokens = Some(Tokens { password, ..Tokens::default() });
+        // As in etcd, a member that has not applied this yet would forward writes without a user.
+        self.wait_until_ready().await
+    }
+
+    /// Logs in or changes the password.
+    pub(super) async fn change_credentials(&mut self) -> Result<(), String> {
+        let (place, mut tokens) = (self.any_member(), self.tokens.take().expect("auth is enabled"));
+        if tokens.valid.is_empty() || self.stream.happens(300_000) {
+            let member = self.run.cluster.handle(place).expect("it is present").on_behalf_of(Proof::None);
+            let reply = log_in(&member, USER.to_owned(), tokens.password.clone()).await;
+            let failed = |error| Promise::Credentials.broken(format!("a login failed: {error}"));
+            tokens.valid.push(reply.map_err(failed)?.response);
+        } else {
+            tokens.password = self.stream.any().to_string();
+            let password = Secret::new(tokens.password.clone());
+            let change = AuthChange::UserChangePassword { name: USER.to_owned(), password };
+            self.send_valid(place, Request::Auth(AuthRequest::Change(change))).await?;
+            tokens.revoked.append(&mut tokens.valid);
+        }
+        self.tokens = Some(tokens);
+        Ok(())
+    }
+
+    /// The member must have applied every password change. It may reject valid tokens, which a restart drops.
+    pub(super) async fn audit_tokens(&self, place: usize) -> Result<(), String> {
+        for token in self.tokens.iter().flat_map(|tokens| tokens.revoked.iter().rev().take(AUDITED_MAX)) {
+            let member = self.run.cluster.handle(place).expect("it is present");
+            let member = member.on_behalf_of(Proof::Token(Secret::new(token.clone())));
+            let result = member.request(Request::Range(RangeRequest::of(everything())), false).await;
+            if result != Err(RequestError::InvalidAuthToken) {
+                let how = format!("with the revoked token {token}, member {place} responded {result:?}");
+                return Err(Promise::Credentials.broken(how));
+            }
+        }
+        Ok(())
+    }
+}
