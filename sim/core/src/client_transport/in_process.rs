@@ -105,6 +105,6 @@ impl WatchFeed for Feed {
     }
 }
 
-fn decoded(events: &EncodedEvents) -> Vec<WatchEvent> {
+pub(crate) fn decoded(events: &EncodedEvents) -> Vec<WatchEvent> {
     events.bodies().iter().map(|body| WatchEvent::of(&Event::of_encoded(body.clone()))).collect()
 }

@@ -8,10 +8,11 @@
 mod alarms;
 mod faults;
 mod leases;
-mod locks;
 mod members;
+mod recipes;
 mod store;
 mod tokens;
+mod watches;
 
 use super::accidents::Scenario;
 use super::{Run, RunHandles};
@@ -30,7 +31,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-const RUNS_PER_MILLION: u32 = 200_000;
+const RUNS_PER_MILLION: u32 = 300_000;
 const STEPS: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Only `fill_quota` reaches it.
@@ -85,7 +86,7 @@ impl Walk {
         }
         for _ in 0..STEPS {
             self.send_some_requests().await?;
-            match self.stream.index(10) {
+            match self.stream.index(12) {
                 0 | 1 => self.interrupt().await?,
                 2 => self.let_a_follower_lag().await?,
                 3 => self.corrupt_a_follower().await?,
@@ -93,12 +94,15 @@ impl Walk {
                 5 => self.fill_quota().await?,
                 6 => self.keep_lease_alive().await?,
                 7 => self.race_with_expiry().await?,
+                8 | 9 => self.watch_with_different_options().await?,
+                10 => self.corrupt_newest_manifests().await?,
                 _ => self.request_invalid_membership_change().await?,
             }
             let place = self.any_member();
             self.audit(place).await?;
         }
-        // The model follows neither of these.
+        // The model does not follow these.
+        self.observe_election().await?;
         self.contend_for_lock().await?;
         self.remove_members().await
     }
@@ -136,19 +140,23 @@ impl Walk {
         Ok(())
     }
 
-    /// Sends a request once, as soon as all members have caught up. A member that skipped the request with a
-    /// snapshot could not know its result.
-    async fn send(&self, place: usize, request: Request) -> Result<Reply, RequestError> {
+    /// Waits for the members' logs, because one that skipped a request with a snapshot could not know its
+    /// result. It does not wait for apply, so requests still meet members that lag.
+    async fn wait_for_logs(&self) {
         let (cluster, deadline) = (&self.run.cluster, simulated_now() + self.run.recovery());
         let newest = cluster.agreement().newest();
-        // The log is compared, not the applied index, so that reads still meet members that lag.
         let lags = |place: &usize| cluster.handle(*place).is_none_or(|it| it.status().last_index < newest);
         while self.present.iter().any(lags) && simulated_now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Sends a request once.
+    async fn send(&self, place: usize, request: Request) -> Result<Reply, RequestError> {
+        self.wait_for_logs().await;
         let lane = "walk";
         self.run.trace.begins(lane, "call", format_args!("at m{place}: {request:?}"));
-        let result = match cluster.handle(place) {
+        let result = match self.run.cluster.handle(place) {
             Some(member) => member.request(request, false).await,
             None => Err(RequestError::Stopped),
         };

@@ -9,6 +9,8 @@ use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{
     Alarm, AlarmKind, AlarmRequest, CompactRequest, DeleteRangeRequest, Request, RequestError, Response,
 };
+use madsim::time::sleep;
+use server_sim::callers::Proof;
 use std::collections::BTreeSet;
 
 const VALUE_BYTES: u64 = QUOTA_BYTES / 10;
@@ -17,48 +19,74 @@ impl Walk {
     pub(super) async fn raise_and_disarm_alarm(&mut self) -> Result<(), String> {
         let (place, kind) = (self.any_member(), self.stream.pick(&[AlarmKind::NoSpace, AlarmKind::Corrupt]));
         let alarm = Alarm { kind, member: self.run.cluster.id(place) };
-        self.send_valid(place, Request::Alarm(AlarmRequest::Activate(alarm))).await?;
-        self.alarms.insert(alarm);
+        self.raise(alarm).await?;
         self.send_some_requests().await?;
         if self.stream.happens(500_000) { self.interrupt().await } else { self.let_a_follower_lag().await }?;
         self.send_some_requests().await?;
         let place = self.any_member();
         self.audit_alarms(place).await?;
+        self.disarm(alarm).await
+    }
+
+    async fn raise(&mut self, alarm: Alarm) -> Result<(), String> {
+        let place = self.any_member();
+        self.alarms.insert(alarm);
+        self.wait_until_ready().await?;
+        // An alarm that is raised through the plain handle would count as the member's own.
+        let member = self.run.cluster.handle(place).expect("it is present");
+        let operator = member.on_behalf_of(Proof::Certificate("root".into()));
+        let result = operator.request(Request::Alarm(AlarmRequest::Activate(alarm)), false).await;
+        require_equal(alarm, result.map(drop), Ok(()))
+    }
+
+    /// The next put must succeed, even at a member that has yet to apply this.
+    async fn disarm(&mut self, alarm: Alarm) -> Result<(), String> {
+        let place = self.any_member();
+        self.alarms.remove(&alarm);
         self.send_valid(place, Request::Alarm(AlarmRequest::Deactivate(alarm))).await?;
-        self.alarms.clear();
-        Ok(())
+        let put = put(&self.client.key(), self.client.value());
+        self.apply(Request::Put(put)).await
     }
 
     pub(super) async fn fill_quota(&mut self) -> Result<(), String> {
         let (key, place) = (Bytes::from("filler"), self.any_member());
         let value = vec![b'.'; usize::try_from(VALUE_BYTES).expect("it is small")];
         let request = Request::Put(put(&key, value.into()));
-        let mut written_bytes = 0;
         loop {
             let result = self.send(place, request.clone()).await;
-            if result == Err(RequestError::NoSpace) {
+            let kept = self.model.store.kept();
+            let size_bytes: u64 = kept.iter().map(|version| version.is.value.len() as u64).sum();
+            let is_full = result == Err(RequestError::NoSpace);
+            // The model does not count the overhead of a version, so these bounds are wide.
+            if size_bytes > QUOTA_BYTES || is_full && size_bytes < QUOTA_BYTES / 2 {
+                return Err(Promise::Model.broken(format!("at {size_bytes} bytes, a put gave {result:?}")));
+            } else if is_full {
                 break;
             }
             let expected = Outcome::expected(&mut self.model, &self.alarms, &request);
             require_equal("a put below the quota", Outcome::of(result), expected)?;
-            written_bytes += VALUE_BYTES;
-            if written_bytes > QUOTA_BYTES {
-                return Err(Promise::Model.broken(format!("{written_bytes} bytes fit in the quota")));
-            }
         }
-        if written_bytes < QUOTA_BYTES / 2 {
-            return Err(Promise::Model.broken(format!("only {written_bytes} bytes fit in the quota")));
-        }
-        self.alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: self.run.cluster.id(place) });
+        let alarm = Alarm { kind: AlarmKind::NoSpace, member: self.run.cluster.id(place) };
+        self.alarms.insert(alarm);
         self.audit_alarms(place).await?;
+        let is_operators = self.stream.happens(250_000);
+        if is_operators {
+            self.raise(alarm).await?;
+        }
         let delete = DeleteRangeRequest { range: KeyRange::One(key), prev_kv: false };
-        // The repetitions make a checkpoint due, which must record who raised the alarm.
-        for _ in 0..self.stream.within(1..40) {
-            self.apply(Request::DeleteRange(delete.clone())).await?;
+        self.apply(Request::DeleteRange(delete)).await?;
+        // The padding makes a checkpoint due, which must record who raised the alarm.
+        for _ in 0..self.stream.pick(&[0, 40]) {
+            self.pad_log().await?;
         }
         self.interrupt().await?;
         let revision = self.model.store.revision();
         self.apply(Request::Compact(CompactRequest { revision, physical: true })).await?;
+        if is_operators {
+            sleep(4 * self.run.swarm.knobs.election_timeout()).await;
+            self.audit_alarms(place).await?;
+            return self.disarm(alarm).await;
+        }
         self.alarms.clear();
         let is_raised = || self.run.cluster.handle(place).is_none_or(|it| !it.status().alarms.is_empty());
         let how = || "NOSPACE stays raised although there is room".to_owned();

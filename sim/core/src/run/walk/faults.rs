@@ -2,10 +2,12 @@
 
 use super::Walk;
 use crate::check::Promise;
-use crate::disk::DamagedFile;
+use crate::disk::{Damage, DamagedFile};
 use crate::workload::keys::prefix;
 use detcd_engine::request::{DeleteRangeRequest, Request};
 use madsim::time::sleep;
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 /// About the number of disk operations in a start that fetches the state from a peer.
@@ -70,16 +72,46 @@ impl Walk {
         self.audit(place).await
     }
 
+    /// No member can help another, so each must start from its older manifest and the WAL.
+    pub(super) async fn corrupt_newest_manifests(&mut self) -> Result<(), String> {
+        let cluster = self.run.cluster.clone();
+        let manifests = |place: &usize| {
+            let names = cluster.machine(*place).names(Path::new("/data/member/snap"));
+            Vec::from_iter(
+                names.into_iter().filter(|name| Path::new(name).extension() == Some("snap".as_ref())),
+            )
+        };
+        // The WAL does not lead from an earlier manifest to one that was received.
+        self.wait_for_logs().await;
+        let earlier = BTreeSet::from_iter(self.present.iter().flat_map(manifests));
+        let has_two_new =
+            |place| manifests(&place).iter().filter(|name| !earlier.contains(*name)).count() >= 2;
+        while !self.present.iter().copied().all(has_two_new) {
+            self.pad_log().await?;
+        }
+        sleep(self.run.swarm.knobs.election_timeout()).await;
+        for place in self.present.iter().copied() {
+            cluster.abort(place);
+            cluster.machine(place).damage(DamagedFile::Snapshot, Damage::FlippedBit, 500_000);
+        }
+        self.present.iter().for_each(|place| cluster.start(*place));
+        self.wait_until_ready().await
+    }
+
     async fn continue_without(&mut self, place: usize) -> Result<(), String> {
         self.present.retain(|other| *other != place);
         self.send_some_requests().await?;
-        // These entries change nothing and pass a NOSPACE alarm, but displace the others from the log.
-        let delete = DeleteRangeRequest { range: prefix(&[b'z'; 100]), prev_kv: false };
-        for _ in 0..self.stream.pick(&[0, 10, 60]) {
-            self.apply(Request::DeleteRange(delete.clone())).await?;
+        for _ in 0..self.stream.pick(&[0, 3, 20]) {
+            self.pad_log().await?;
         }
         self.present.push(place);
         Ok(())
+    }
+
+    /// Appends an entry that changes nothing and passes a NOSPACE alarm.
+    pub(super) async fn pad_log(&mut self) -> Result<(), String> {
+        let delete = DeleteRangeRequest { range: prefix(&[b'z'; 500]), prev_kv: false };
+        self.apply(Request::DeleteRange(delete)).await
     }
 
     pub(super) fn leader(&self) -> usize {

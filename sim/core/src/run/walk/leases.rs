@@ -15,28 +15,39 @@ use std::time::Duration;
 
 /// `draw_request` does not use this ID.
 const LEASE: LeaseId = LeaseId(9);
-const TTL: Duration = Duration::from_secs(4);
+/// A lease of this TTL is checkpointed after six seconds, and again after seven.
+const RENEWED_TTL: Duration = Duration::from_secs(8);
+const EXPIRING_TTL: Duration = Duration::from_secs(2);
+/// Too fast for a leader to hand over.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
 /// Shorter than an election timeout.
 const COMMIT_STALL: Duration = Duration::from_millis(500);
 
 impl Walk {
     /// Renews a lease at any time before it is due, while the leader changes.
     pub(super) async fn keep_lease_alive(&mut self) -> Result<(), String> {
-        let mut renewed_at = self.grant_short_lease().await?;
-        for _ in 0..3 {
-            let idle = TTL * self.stream.pick(&[30, 80, 85]) / 100;
+        let mut renewed_at = self.grant_short_lease(RENEWED_TTL).await?;
+        for _ in 0..2 {
+            let idle = RENEWED_TTL * self.stream.pick(&[30, 80, 86, 86]) / 100;
             sleep((renewed_at + idle).saturating_sub(simulated_now())).await;
             if self.stream.happens(500_000) {
                 self.move_leader().await?;
             }
+            if self.stream.happens(500_000) {
+                let machines = self.present.iter().map(|place| self.run.cluster.machine(*place));
+                machines.for_each(|machine| machine.slow_syncs(SLOW_SYNC, simulated_now() + SLOW_SYNC));
+            }
             let (place, sent_at) = (self.any_member(), simulated_now());
             let reply = self.send_valid(place, Request::LeaseKeepAlive(LEASE)).await?;
             let age = simulated_now() - renewed_at;
-            if matches!(reply.response, Response::LeaseKeepAlive { ttl_secs: 0, .. }) && age < TTL {
-                return Err(Promise::LeaseNotEarly.broken(format!("one of {TTL:?} was gone after {age:?}")));
+            sleep(SLOW_SYNC).await;
+            if matches!(reply.response, Response::LeaseKeepAlive { ttl_secs: 0, .. }) && age < RENEWED_TTL {
+                return Err(
+                    Promise::LeaseNotEarly.broken(format!("one of {RENEWED_TTL:?} was gone after {age:?}"))
+                );
             }
             renewed_at = sent_at;
-            if self.stream.happens(500_000) {
+            if self.stream.happens(700_000) {
                 self.move_leader().await?;
             }
         }
@@ -46,10 +57,10 @@ impl Walk {
     /// Requests for a lease enter the log just before it is due, and are committed only afterwards. Their
     /// results must fit some position of the expiry among them.
     pub(super) async fn race_with_expiry(&mut self) -> Result<(), String> {
-        let granted_at = self.grant_short_lease().await?;
+        let granted_at = self.grant_short_lease(EXPIRING_TTL).await?;
         let (leader, count) = (self.leader(), self.stream.within(1..4));
         let requests = Vec::from_iter((0..count).map(|_| self.draw_lease_request()));
-        sleep((granted_at + TTL - COMMIT_STALL / 2).saturating_sub(simulated_now())).await;
+        sleep((granted_at + EXPIRING_TTL - COMMIT_STALL / 2).saturating_sub(simulated_now())).await;
         let cluster = &self.run.cluster;
         for follower in self.present.iter().filter(|place| **place != leader) {
             cluster.network().clog(cluster.id(*follower), cluster.id(leader), simulated_now() + COMMIT_STALL);
@@ -81,9 +92,9 @@ impl Walk {
     }
 
     /// Returns the time from which the TTL counts at the earliest.
-    async fn grant_short_lease(&mut self) -> Result<Duration, String> {
+    async fn grant_short_lease(&mut self, ttl: Duration) -> Result<Duration, String> {
         let sent_at = simulated_now();
-        let ttl_secs = TTL.as_secs().cast_signed();
+        let ttl_secs = ttl.as_secs().cast_signed();
         self.apply(Request::LeaseGrant(LeaseGrantRequest { id: LEASE, ttl_secs })).await?;
         let put = self.put_on_lease();
         self.apply(put).await.map(|()| sent_at)

@@ -36,15 +36,18 @@ impl Walk {
 
     /// Shrinks the cluster, sometimes to one member. The leader loses power during each removal.
     pub(super) async fn remove_members(&mut self) -> Result<(), String> {
-        for _ in 0..self.stream.index(self.present.len()) {
+        let (size, remaining) = (self.present.len(), self.stream.pick(&[1, 1, 2, 5]));
+        for _ in remaining..size {
             let (place, leader, cluster) = (self.any_member(), self.leader(), self.run.cluster.clone());
             sleep(CONNECTED_FOR).await;
             cluster.machine(leader).slow_syncs(SLOW_SYNC, Duration::MAX);
             let fails_after = SLOW_SYNC * self.stream.pick(&[1, 3, 5, 7]) / 2;
+            let down_for = Duration::from_millis(self.stream.pick(&[0, 3000]));
             let power_failure = async {
                 sleep(fails_after).await;
                 cluster.kill(leader);
                 cluster.machine(leader).slow_syncs(Duration::ZERO, Duration::ZERO);
+                sleep(down_for).await;
                 cluster.start(leader);
             };
             let removal = timeout(self.run.recovery(), join(cluster.remove(place), power_failure)).await;

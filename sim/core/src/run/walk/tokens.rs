@@ -1,6 +1,6 @@
 //! The walk's user, who logs in and changes its password. No member may accept a token that this revoked.
 
-use super::Walk;
+use super::{Walk, require_equal};
 use crate::check::Promise;
 use crate::workload::keys::everything;
 use detcd_engine::request::{AuthChange, AuthRequest, RangeRequest, Request, RequestError, Secret};
@@ -38,10 +38,13 @@ impl Walk {
     pub(super) async fn change_credentials(&mut self) -> Result<(), String> {
         let (place, mut tokens) = (self.any_member(), self.tokens.take().expect("auth is enabled"));
         if tokens.valid.is_empty() || self.stream.happens(300_000) {
+            self.wait_for_logs().await;
             let member = self.run.cluster.handle(place).expect("it is present").on_behalf_of(Proof::None);
             let reply = log_in(&member, USER.to_owned(), tokens.password.clone()).await;
             let failed = |error| Promise::Credentials.broken(format!("a login failed: {error}"));
-            tokens.valid.push(reply.map_err(failed)?.response);
+            let (token, other) = (reply.map_err(failed)?.response, self.any_member());
+            require_equal("a read with a new token", self.read_with(other, &token).await, Ok(()))?;
+            tokens.valid.push(token);
         } else {
             tokens.password = self.stream.any().to_string();
             let password = Secret::new(tokens.password.clone());
@@ -56,14 +59,18 @@ impl Walk {
     /// The member must have applied every password change. It may reject valid tokens, which a restart drops.
     pub(super) async fn audit_tokens(&self, place: usize) -> Result<(), String> {
         for token in self.tokens.iter().flat_map(|tokens| tokens.revoked.iter().rev().take(AUDITED_MAX)) {
-            let member = self.run.cluster.handle(place).expect("it is present");
-            let member = member.on_behalf_of(Proof::Token(Secret::new(token.clone())));
-            let result = member.request(Request::Range(RangeRequest::of(everything())), false).await;
+            let result = self.read_with(place, token).await;
             if result != Err(RequestError::InvalidAuthToken) {
                 let how = format!("with the revoked token {token}, member {place} responded {result:?}");
                 return Err(Promise::Credentials.broken(how));
             }
         }
         Ok(())
+    }
+
+    async fn read_with(&self, place: usize, token: &str) -> Result<(), RequestError> {
+        let member = self.run.cluster.handle(place).expect("it is present");
+        let member = member.on_behalf_of(Proof::Token(Secret::new(token.to_owned())));
+        member.request(Request::Range(RangeRequest::of(everything())), false).await.map(drop)
     }
 }

@@ -1,16 +1,18 @@
-//! The walk's lock contention. No call has a timeout here, so a waiter that misses its turn is noticed.
+//! The walk's locks and elections. No call has a timeout here, so a waiter that misses its turn is noticed.
 
-use super::Walk;
 use super::store::LONG_TTL_SECS;
+use super::{Walk, require_equal};
 use crate::check::Promise;
 use crate::nemesis;
 use crate::plan::Fault;
 use crate::workload::keys::prefix;
 use bytes::Bytes;
 use detcd_engine::request::{LeaseGrantRequest, LeaseId, RangeRequest, Request, Response};
+use futures_util::FutureExt;
 use futures_util::future::{try_join, try_join_all};
 use madsim::time::{sleep, timeout};
-use server_sim::recipes::{self, Refusal};
+use server_sim::recipes::{self, Acquired, Leadership, Observer, Refusal};
+use std::pin::pin;
 use std::time::Duration;
 
 const ROUNDS: usize = 3;
@@ -19,6 +21,42 @@ const HOLD: Duration = Duration::from_millis(5);
 const PAUSE_MS: u64 = 60;
 
 impl Walk {
+    /// An observer reports every value of successive leaders, even if it starts to watch late.
+    pub(super) async fn observe_election(&mut self) -> Result<(), String> {
+        let (observed_at, elected_at) = (self.any_member(), self.leader());
+        let delay = Duration::from_millis(self.stream.within(0..3 * PAUSE_MS));
+        let member = |place| self.run.cluster.handle(place).expect("it is present");
+        let values = ["a", "b", "c", "d"].map(Bytes::from);
+        let observe = async {
+            let (mut observer, mut found) = (Observer::new(member(observed_at), b"seat", false), Vec::new());
+            while found.last() != values.last() {
+                let mut next = pin!(observer.next());
+                // The task is not scheduled for a while after it has sent its first read.
+                if found.is_empty() {
+                    assert!(next.as_mut().now_or_never().is_none(), "the election has no leader yet");
+                    sleep(delay).await;
+                }
+                found.push(Bytes::copy_from_slice(next.await?.response.value()));
+            }
+            Ok(found)
+        };
+        let lead = async {
+            sleep(Duration::from_millis(PAUSE_MS)).await;
+            let member = member(elected_at);
+            let campaign =
+                |value: &Bytes| recipes::campaign(&member, "seat".into(), LeaseId(0), value.clone());
+            let Acquired { key, create_revision, lease, .. } = campaign(&values[0]).await?;
+            let leadership = Leadership { key, create_revision, lease };
+            recipes::proclaim(&member, leadership.clone(), values[1].clone()).await?;
+            recipes::proclaim(&member, leadership.clone(), values[2].clone()).await?;
+            recipes::resign(&member, leadership).await?;
+            campaign(&values[3]).await
+        };
+        let how = |_| Promise::Progress.broken("an observer does not report the last leader");
+        let result = timeout(self.run.recovery(), try_join(observe, lead)).await.map_err(how)?;
+        require_equal("an observer", result.map(|(found, _)| found), Ok(values.to_vec()))
+    }
+
     pub(super) async fn contend_for_lock(&mut self) -> Result<(), String> {
         let contenders = try_join_all((100..103).map(|id| self.contend(LeaseId(id))));
         let how = |_| Promise::Progress.broken("a client still waits for a lock that every holder releases");
