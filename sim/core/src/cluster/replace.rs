@@ -48,12 +48,6 @@ impl Cluster {
         self.add(place, as_learner).await;
     }
 
-    /// Removes the member on machine `place`, which may then exit.
-    pub(crate) async fn remove(&self, place: usize) {
-        self.may_leave(place);
-        self.remove_all_at(place).await;
-    }
-
     /// Adds a voter on a machine that has an empty disk.
     pub(crate) async fn add(&self, place: usize, as_learner: bool) {
         let (new, peer_urls) = self.next_member(place);
@@ -92,7 +86,7 @@ impl Cluster {
     }
 
     /// Removes all members registered on this machine. A rejoin may have added a second one.
-    async fn remove_all_at(&self, place: usize) {
+    pub(crate) async fn remove_all_at(&self, place: usize) {
         while let Some(Member { id, .. }) = self.registered_at(place) {
             self.change(MembershipChange::Remove(id)).await;
             if self.registered_at(place).is_some() {

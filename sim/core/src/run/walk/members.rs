@@ -50,7 +50,10 @@ impl Walk {
                 sleep(down_for).await;
                 cluster.start(leader);
             };
-            let removal = timeout(self.run.recovery(), join(cluster.remove(place), power_failure)).await;
+            cluster.may_leave(place);
+            let request = Request::Membership(MembershipChange::Remove(cluster.id(place)));
+            _ = join(self.send(leader, request), power_failure).await;
+            let removal = timeout(self.run.recovery(), cluster.remove_all_at(place)).await;
             removal.map_err(|_| Promise::Progress.broken(format!("member {place} was not removed")))?;
             self.present.retain(|other| *other != place);
             self.run.write(self.present[0]).await?;
