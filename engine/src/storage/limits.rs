@@ -182,7 +182,8 @@ mod tests {
             (parts.unreserved_bytes, "or {} of the account less what reads hold"),
         ] {
             let denominator = (1..).find(|it| size_bytes * it % whole_bytes == 0).unwrap();
-            let text = text.replace("{}", &format!("{}/{denominator}", size_bytes * denominator / whole_bytes));
+            let text =
+                text.replace("{}", &format!("{}/{denominator}", size_bytes * denominator / whole_bytes));
             assert!(manual.contains(&text), "docs/thresholds.md does not say {text:?}");
         }
     }
