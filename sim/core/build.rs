@@ -9,7 +9,7 @@ const SOURCES: [&str; 4] =
     ["../engine/src", "../server/member/src", "core/src", "tests/simulation/standby.rs"];
 
 fn main() -> io::Result<()> {
-    // `detcd-sim` shares this script, for the unit tests.
+    // The `detcd-sim` package also uses this build script, for its unit tests.
     let package = std::env::current_dir()?;
     let sim = package.ancestors().find(|dir| dir.ends_with("sim")).expect("both packages are in sim/");
     println!("cargo:rustc-env=SIM_DIR={}", sim.display());
@@ -32,7 +32,8 @@ fn collect(path: &Path, code: &mut String) -> io::Result<()> {
     if path.is_dir() {
         std::fs::read_dir(path)?.try_for_each(|entry| collect(&entry?.path(), code))?;
     } else if path.extension().is_some_and(|extension| extension == "rs") {
-        // Not the directories, because their golden scripts change. A new module also changes its parent.
+        // Track files rather than directories, whose golden scripts change often. A new module is still
+        // detected, because it changes its parent module.
         println!("cargo:rerun-if-changed={}", path.display());
         code.extend(
             std::fs::read_to_string(path)?.lines().filter(|line| !line.trim_start().starts_with("//")),

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 
 /// The size of the baseline cluster.
 const MEMBERS: usize = 3;
-/// Smaller than the server's default, because segments are preallocated and simulated disks are in memory.
+/// The baseline WAL segment size. It is below the server's default, because segments are preallocated and
+/// simulated disks are in memory.
 const WAL_SEGMENT_BYTES: u64 = 1024 * 1024;
 
 impl Case {
@@ -115,7 +116,7 @@ fn baseline_network() -> NetworkProfile {
     }
 }
 
-/// The baseline network with the ordering of a connection.
+/// Returns the baseline network profile with in-order delivery, as on a TCP connection.
 pub(crate) fn steady_network() -> NetworkProfile {
     NetworkProfile { order: Order::Fifo, ..baseline_network() }
 }
@@ -129,7 +130,7 @@ fn baseline_load() -> Load {
         clients: vec![Role::Registers, Role::Registers],
         keys: 4,
         skew: 0,
-        // Gives about ten requests per second with two clients.
+        // This think time gives about ten requests per second with two clients.
         think_ms: 50,
         reads_per_million: 300_000,
         deletes_per_million: 50_000,

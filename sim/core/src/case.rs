@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 pub const FORMAT: u64 = 2;
 /// The largest cluster that can be simulated.
 const MEMBERS_MAX: usize = 9;
-/// How many variants of a saved case are searched.
+/// The number of variants (the same case with other seeds) that are tried for a saved case.
 const VARIANTS: u64 = 300;
 /// The maximum number of saved files with the same base name.
 const SAME_NAME_MAX: u32 = 1000;
@@ -67,7 +67,8 @@ impl Case {
         Case { swarm: Swarm::draw_in(Seed(seed), is_served), ..Case::draw(seed) }
     }
 
-    /// The same settings and faults with other delays, losses, requests and scheduling.
+    /// Returns a copy with another seed. The settings and faults are the same, but delays, losses, requests
+    /// and scheduling differ.
     pub(crate) fn with_seed(&self, seed: u64) -> Case {
         Case { swarm: Swarm { seed: Seed(seed), ..self.swarm.clone() }, ..self.clone() }
     }
@@ -95,7 +96,7 @@ impl Case {
         let mut case: Case = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))
             .map_err(|error| format!("field {}: {}", error.path(), error.inner()))?;
         if case.format == 1 {
-            // These cases were found when followers caught up only from memory.
+            // Format 1 predates catch-up from the WAL, so limit catch-up to keep these cases' behaviour.
             case.swarm.small_sizes.push(SizeGroup::CatchUpEntries);
             case.format = FORMAT;
         }

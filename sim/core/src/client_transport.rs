@@ -66,7 +66,7 @@ pub enum Loss {
     NotDone,
     /// The request was rejected and changed nothing.
     Refused(RequestError),
-    /// Like `NotDone`, because the member has too many pending requests.
+    /// The member rejected the request because it has too many pending ones. Otherwise like `NotDone`.
     SentAway,
     /// The request may have been applied, or may be applied later.
     Unknown,
@@ -76,8 +76,8 @@ impl Loss {
     /// Returns the outcome that a member's error implies.
     pub fn of(error: RequestError) -> Loss {
         match error {
-            // Returned before anything is proposed. A keepalive may still have renewed its lease, which no
-            // checker excludes.
+            // These errors are returned before anything is proposed. A keepalive may still have renewed its
+            // lease, which the checkers allow.
             RequestError::NoLeader | RequestError::NotSupportedForLearner => Loss::NotDone,
             RequestError::TooManyRequests => Loss::SentAway,
             RequestError::NotLeader

@@ -18,7 +18,7 @@ pub fn simulated_now() -> Duration {
 #[derive(Clone, Debug)]
 pub struct SimClock {
     reading: Arc<Mutex<Reading>>,
-    /// The duration of a main loop turn that has more work pending.
+    /// The duration of a main loop iteration that has more work pending.
     busy_turn: Duration,
 }
 
@@ -47,8 +47,8 @@ impl SimClock {
         SimClock { reading: Arc::new(Mutex::new(reading)), busy_turn: Duration::ZERO }
     }
 
-    /// Sets the duration of a main loop turn that has more work pending. If it is nonzero, work that takes
-    /// many turns is interleaved with other events.
+    /// Sets the duration of a main loop iteration that has more work pending. If it is nonzero, work that
+    /// takes many iterations is interleaved with other events.
     pub fn with_busy_turn(self, busy_turn: Duration) -> SimClock {
         SimClock { busy_turn, ..self }
     }

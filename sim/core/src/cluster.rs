@@ -61,7 +61,7 @@ struct Inner {
     network: Network,
     agreement: ReplicasAgree,
     restart: Duration,
-    /// The duration of a main loop turn that has more work pending.
+    /// The duration of a main loop iteration that has more work pending.
     busy_turn: Duration,
     /// The interval between scrubs of memory and files; 0 for never.
     scrub_interval_ms: u64,
@@ -78,7 +78,7 @@ struct Inner {
     ends: mpsc::UnboundedSender<Ended>,
     members: Vec<Mutex<Slot>>,
     releases: Mutex<Releases>,
-    /// Backups that an operator has made.
+    /// The backups saved during the run.
     saved_files: Mutex<Vec<SavedFile>>,
     /// `Some` from when an operator begins to close the gate until it is open again.
     gate_reopens_at: Mutex<Option<Duration>>,
@@ -105,22 +105,22 @@ struct Slot {
     micros_per_second: u32,
     /// The member has refused to start, or has no disk.
     is_lost: bool,
-    /// Its history has diverged after a salvage, so the checkers ignore it.
+    /// The member's history has diverged after a salvage, so the checkers ignore it.
     is_salvaged: bool,
-    /// Its volume belonged to a member of the cluster before a restore.
+    /// The machine's volume belonged to a member of the cluster before a restore.
     is_survivor: bool,
-    /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any
-    /// reason.
+    /// The member runs on a data directory that the cluster must reject. The checkers ignore it, and it may
+    /// exit for any reason.
     is_unchecked: bool,
-    /// An operator may run `detcd recover` on it, which can move it to another cluster.
+    /// An operator may run `detcd recover` on this machine, which can move it to another cluster.
     is_recoverable: bool,
-    /// Kept down until `release`.
+    /// The machine is kept down until `release` is called.
     is_held: bool,
-    /// Its memory may be corrupt, so clients do not call it.
+    /// The member's memory may be corrupt, so clients do not call it.
     is_secluded: bool,
     replacement: Replacement,
     accident: Option<Accident>,
-    /// The volume that an old image has replaced.
+    /// The machine's own volume, while an old disk image is attached instead.
     displaced: Option<Volume>,
     priority: u64,
     /// The members that have started here, in order.
@@ -183,7 +183,7 @@ impl Slot {
 struct Up {
     node: Arc<NodeHandle>,
     clock: SimClock,
-    /// The process is announcing to other founders that it has no data.
+    /// The process is reporting to the other initial members that it has no data.
     is_announcing: bool,
     /// The owner of the directory when it was opened. Its files may be corrupted later.
     owner: Option<(MemberId, Incarnation)>,
@@ -226,8 +226,8 @@ impl Cluster {
         Cluster::founded((token, 'r'), swarm.members, Some(restoration), &swarm, trace)
     }
 
-    /// Only the first `founders` machines found the cluster. The others stay down until they are added or
-    /// revived.
+    /// Creates a cluster in which only the first `founders` machines are initial members. The others stay
+    /// down until they are added or revived.
     pub(crate) fn with_spares(
         founders: usize,
         restoration: Option<Restoration>,
@@ -321,7 +321,7 @@ impl Cluster {
         self.size() - usize::from(self.0.has_witness)
     }
 
-    /// `--leader-priority`, from the member's next start on.
+    /// Sets a member's `--leader-priority`, effective from its next start.
     pub(crate) fn set_priority(&self, place: usize, priority: u64) {
         self.slot(place).priority = priority;
     }
@@ -352,15 +352,15 @@ impl Cluster {
         self.slot(place).up.as_ref()?.member.clone()
     }
 
-    /// Returns the member that the latest membership has on this machine. Prefers a member to its
-    /// replacement.
+    /// Returns the member that the latest membership assigns to this machine. If both a member and its
+    /// replacement are registered, returns the former.
     pub(crate) fn registered_at(&self, place: usize) -> Option<Member> {
         let all = self.0.agreement.membership();
         let here = all.newest().iter().filter(|member| self.0.network.place_of(member) == Some(place));
         here.min_by_key(|member| member.is_learner).cloned()
     }
 
-    /// The member that runs on this machine, or else the one whose directory it has.
+    /// Returns the member running on this machine or, if there is none, the owner of its data directory.
     pub(crate) fn owner(&self, place: usize) -> Option<(MemberId, Incarnation)> {
         let slot = self.slot(place);
         let running = slot.up.as_ref().filter(|up| up.member.is_some());
@@ -484,12 +484,12 @@ impl Cluster {
         slot.is_lost = true;
     }
 
-    /// Whether the machine has refused to start, or has lost its disk.
+    /// Whether the machine's member has refused to start, or its disk has been wiped.
     pub fn is_lost(&self, place: usize) -> bool {
         self.slot(place).is_lost
     }
 
-    /// The data members that are not lost.
+    /// Returns the indexes of the data members for which `is_lost` is false.
     pub fn living(&self) -> Vec<usize> {
         (0..self.data_members()).filter(|place| !self.is_lost(*place)).collect()
     }

@@ -73,13 +73,13 @@ struct State {
     filesystem: SimFilesystem,
     mounts: Mounts,
     profile: DiskProfile,
-    /// Draws which writes survive a failure.
+    /// The random stream that decides which writes survive a failure.
     stream: Stream,
     /// Latencies have their own streams, so that an extra sync does not change what the next crash loses.
     snapshot_latency: Stream,
     other_latency: Stream,
     trace: Trace,
-    /// Which boot may use the disk.
+    /// The number of the only boot that may use the disk.
     boot: u32,
     locked: BTreeSet<PathBuf>,
     /// The member of this boot has stopped cleanly, and performs no more operations.
@@ -97,7 +97,7 @@ struct State {
     checked_snapshots: BTreeSet<PathBuf>,
 }
 
-/// The fate of a disk operation.
+/// The outcome of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admission {
     Done,
@@ -223,8 +223,9 @@ impl Machine {
         state.faults.ends();
     }
 
-    /// Schedules a power failure during the operation that follows `operations` more. `is_down` shows when it
-    /// has happened. Does nothing after the faults have ended, which a series of failures may outlast.
+    /// Schedules a power failure after `operations` more disk operations, during the next one. `is_down`
+    /// shows when it has happened. Does nothing after the fault phase, which a series of failures may
+    /// outlast.
     pub fn fail_after(&self, operations: u64) {
         let mut state = self.lock();
         if !state.faults_ended {
@@ -263,7 +264,7 @@ impl State {
         self.locked.clear();
     }
 
-    /// Counts an operation and decides its fate.
+    /// Counts an operation and decides its outcome.
     fn admits(&mut self, boot: u32) -> Admission {
         if self.is_down || boot != self.boot {
             return Admission::Dead;

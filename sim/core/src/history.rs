@@ -144,7 +144,7 @@ pub(crate) enum ServiceResult {
         fence: i64,
         revision: i64,
     },
-    /// The client had seen revision `floor` before the call.
+    /// A response to `Leader`. The client had seen revision `floor` before the call.
     Leader {
         leader: KeyValue,
         revision: i64,

@@ -9,7 +9,7 @@ use crate::runner::{Broken, Failure, run_case};
 use crate::trace::Trace;
 use std::time::Duration;
 
-/// Searches start here, far from the seeds of tests.
+/// The first seed of a search, chosen far from the seeds that tests use.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
 
 /// The result of a search for a bug.

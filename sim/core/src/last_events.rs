@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 /// The maximum number of events shown.
 const EVENTS_MAX: usize = 36;
-/// Longer lines are truncated, because responses with large values would not fit on a screen.
+/// The length at which lines are truncated, because responses with large values would not fit on a screen.
 const LINE_CHARS_MAX: usize = 180;
 /// Describes the events that `notable` omits. The timeline has all of them.
 const LEFT_OUT: &str =

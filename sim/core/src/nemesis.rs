@@ -15,7 +15,7 @@ use madsim::task::spawn;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// How long a machine may take to reach the operation at which it is to fail.
+/// How long to wait for a machine to reach the disk operation at which its power failure is scheduled.
 const OPERATION_COMES_WITHIN: Duration = Duration::from_secs(5);
 /// A member that cannot write its WAL must exit within this time, unless it was paused throughout.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);

@@ -48,13 +48,13 @@ struct State {
     profile: NetworkProfile,
     /// The random stream for draws that are not tied to a frame.
     stream: Stream,
-    /// One for each link and kind of frame, so that an extra frame does not change the fate of all later
-    /// ones.
+    /// A random stream per link and frame kind, so that an extra frame does not affect the draws for all
+    /// later ones.
     frame_streams: BTreeMap<Flow, Stream>,
     frame_seed: Seed,
     trace: Trace,
     machines: Vec<Attached>,
-    /// The machine that receives the frames for each member, even if another member runs there now.
+    /// Each member's home: the machine that receives its frames, even if another member runs there now.
     homes: BTreeMap<MemberId, Address>,
     urls: BTreeMap<String, Address>,
     links: BTreeMap<(Address, Address), LinkState>,
@@ -77,13 +77,13 @@ struct Attached {
     member: MemberId,
     /// The machine runs a release that supports neither the health messages nor the Repair service.
     is_older: bool,
-    /// It has a fallback connection to every member that it can reach.
+    /// Whether the process has a fallback connection to every member that it can reach.
     subscribes: bool,
     boot: u32,
     /// The node on which arriving frames are handled.
     node: Option<Arc<NodeHandle>>,
     inbox: Option<PeerInbox>,
-    /// Serves repair calls until there is an inbox.
+    /// Serves peers' repair calls until `inbox` is set.
     donor: Option<std::sync::Weak<dyn server_sim::peer::Donor>>,
 }
 
@@ -126,7 +126,7 @@ impl LinkState {
 
 struct Packet {
     from: Address,
-    /// The destination machine, which is not always the addressee's home.
+    /// The destination machine, which is not always the one registered for the addressee.
     to: Address,
     addressee: MemberId,
     frame: Bytes,
@@ -313,8 +313,8 @@ impl Network {
         self.link(from, to, |link| link.cut_until = link.cut_until.max(until));
     }
 
-    /// One direction drops full-sized packets. The transport's padded ping then fails, and it closes both
-    /// after `noticed_after`.
+    /// Drops full-sized packets from `from` to `to`. After `noticed_after`, cuts both directions, as the real
+    /// transport does when its padded ping fails.
     pub(crate) fn drop_large_packets(&self, from: MemberId, to: MemberId, noticed_after: Duration) {
         self.link(from, to, |link| link.frame_bytes_max = SMALL_PACKET_BYTES);
         let network = self.clone();

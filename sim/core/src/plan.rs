@@ -26,10 +26,10 @@ const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
 /// The duration of the fault phase for a cluster that is restored from a backup.
 const RESTORATION_MS: u64 = 2000;
 
-/// The share of runs in which most faults hit one member.
+/// The share of runs in which most faults target a single member.
 const FAVORITE_PER_MILLION: u32 = 250_000;
 
-/// Among the runs in which a member gets an old image, the share in which all members do.
+/// Among the runs that roll a member back to an old disk image, the share that roll back all members.
 const ALL_OLD_IMAGES_PER_MILLION: u32 = 300_000;
 
 /// The faults of a run, in chronological order.
@@ -45,8 +45,8 @@ pub struct Plan {
     pub liveness: Liveness,
 }
 
-/// Extends the first old image to the whole cluster, as when all machines are restored from one set of disk
-/// snapshots.
+/// Extends the first old disk image to the whole cluster, as when all machines are restored from one set of
+/// disk snapshots.
 fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<PlannedFault> {
     let first = faults.iter().find_map(|planned| match planned.fault {
         Fault::Forget { member, loss: Loss::OldImage, span_ms, .. } => Some((planned.at_ms, member, span_ms)),

@@ -93,7 +93,7 @@ pub(crate) struct RunHandles(Arc<Mutex<Handles>>);
 #[derive(Default)]
 struct Handles {
     first: Option<(Cluster, History)>,
-    /// The clusters that the last phases have created.
+    /// The clusters created by the final phases.
     later: Vec<Cluster>,
 }
 
@@ -202,7 +202,7 @@ enum Ending {
     AtRest,
     /// The faults have exceeded what the cluster can survive.
     Stalled,
-    /// A loss was undetectable.
+    /// Undetectable data loss occurred, so the history may have forked.
     Forked,
 }
 
@@ -274,7 +274,7 @@ impl Run {
         (0..self.cluster.data_members()).map(start).collect()
     }
 
-    /// Runs the last phases that this seed draws. No phase can follow a lasting fault, a limited disk or a
+    /// Runs the final phases that this seed draws. No phase can follow a lasting fault, a limited disk or a
     /// salvage.
     async fn last_phases(&self) -> Result<(), String> {
         // Clear the priorities, because the phases' bounds on elections do not allow for transfers to a

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// A run that exceeds this simulated time is considered hung.
 const LONGEST: Duration = Duration::from_secs(900);
-/// The stack size of a process's main thread.
+/// The stack size of a run's thread, equal to that of a process's main thread.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The prefix of every checker's failure message.
 const BROKEN: &str = "invariant violated: ";
@@ -120,7 +120,7 @@ impl Simulator {
         Simulator { runtime, world }
     }
 
-    /// A panic in any task becomes the error.
+    /// Runs the simulation to completion. A panic in any task is returned as the error.
     pub fn run<T: Send + 'static>(
         &self,
         main: impl Future<Output = Result<T, String>> + Send + 'static,
@@ -147,7 +147,7 @@ impl Simulator {
     }
 }
 
-/// Probes are counted by thread, so this must run on the thread of the run.
+/// Collects a run's counters. Probes are counted per thread, so this must run on the run's thread.
 fn observe(outcome: &Result<Report, String>, clients: usize, handles: &RunHandles) -> Observed {
     // A successful run has already moved the probes into its report.
     let probes = outcome.as_ref().map_or_else(|_| take_probes(), |report| report.probes.clone());

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 /// The share of runs that serve gRPC.
 const SERVER_PER_MILLION: u32 = 125_000;
-/// About the number of small responses that fit in HTTP/2's window of 64 KiB.
+/// The approximate number of small responses that fit in HTTP/2's window of 64 KiB.
 const WINDOW: usize = 64;
 
 /// Which part of the server is simulated.

@@ -1,7 +1,7 @@
 //! Minimizes a failing case: fewer faults, members, clients and calls, baseline settings, and less time. Only
 //! the parts that the failure needs remain.
 //!
-//! It uses greedy delta debugging: remove large pieces first and then smaller ones, and keep every reduction
+//! It uses greedy delta debugging: remove large chunks first and then smaller ones, and keep every reduction
 //! that still violates the *same* invariant. Rounds repeat until none makes progress, because removing a
 //! member can make a fault unnecessary.
 
@@ -237,7 +237,7 @@ fn changed(case: &Case) -> Vec<String> {
     found
 }
 
-/// The same run with every setting at its baseline.
+/// Returns the case with every setting reset to its baseline.
 fn baseline(case: &Case) -> Case {
     let mut baseline = case.clone();
     baseline.swarm.reset_to_baseline();

@@ -31,7 +31,7 @@ pub struct Swarm {
     pub uneven: Vec<Knobs>,
     /// Each member's initial clock rate, in microseconds per true second. Unlisted members have one million.
     pub clocks: Vec<u32>,
-    /// The duration of a main loop turn that has more work pending.
+    /// The duration of a main loop iteration that has more work pending.
     #[serde(default)]
     pub busy_turn_us: u64,
     /// The interval between scrubs of memory and files; 0 for never.
@@ -80,7 +80,7 @@ pub struct Swarm {
     pub tier: Tier,
 }
 
-/// For the functions that also accept the released type.
+/// Lets a `&Swarm` be passed to the functions that also accept the released `Swarm` type.
 impl From<&Swarm> for Swarm {
     fn from(swarm: &Swarm) -> Swarm {
         swarm.clone()
@@ -118,7 +118,7 @@ impl Swarm {
         if seed.stream("swarm/catch-up").happens(600_000) {
             small_sizes.push(SizeGroup::CatchUpEntries);
         }
-        // Keep this group rare, or apply would evaluate few compares.
+        // Keep this group rare, because the leader then evaluates the compares and few are left for apply.
         if !small_sizes.is_empty() && seed.stream("swarm/compares").happens(150_000) {
             small_sizes.push(SizeGroup::Compares);
         }
@@ -201,7 +201,8 @@ fn flatten(path: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     }
 }
 
-/// In a quarter of the runs, each member has its own limits, as if it had different flags.
+/// Draws per-member settings. In a quarter of the runs, each member has its own limits, as if it had
+/// different flags.
 fn uneven(seed: Seed, members: usize, common: &Knobs) -> Vec<Knobs> {
     let mut stream = seed.stream("swarm/uneven");
     if !stream.happens(250_000) {
@@ -221,8 +222,8 @@ fn older_peer(seed: Seed, members: usize) -> Option<usize> {
     (members > 1 && stream.happens(120_000)).then(|| stream.index(members))
 }
 
-/// Some runs have enough keys to split nodes of the shipped size, and some have values that span disk blocks
-/// and chunks.
+/// Enlarges the workload in some runs: enough keys to split nodes of the shipped size, or values that span
+/// disk blocks and chunks.
 fn enlarge(seed: Seed, load: &mut Load) {
     let mut stream = seed.stream("swarm/large data");
     if stream.happens(100_000) {
@@ -233,22 +234,24 @@ fn enlarge(seed: Seed, load: &mut Load) {
     }
 }
 
-/// In one run of sixteen, the store repeatedly exceeds its quota, and clients compact and disarm the alarm.
+/// Draws a small quota for one run in sixteen. The store then repeatedly exceeds it, and clients compact and
+/// disarm the alarm.
 fn scarce_space(seed: Seed) -> Option<u64> {
     let mut stream = seed.stream("swarm/space");
     let is_scarce = stream.happens(60_000);
     is_scarce.then(|| stream.pick(&[4 * 1024, 16 * 1024, 64 * 1024]))
 }
 
-/// In one run of eight, busy turns take time, so a sweep or a long queue is slow.
+/// Draws the duration of a busy main loop iteration. It is nonzero in one run of eight, which makes sweeps
+/// and long queues slow.
 fn busy_turn_us(seed: Seed) -> u64 {
     let mut stream = seed.stream("swarm/busy turns");
     let are_slow = stream.happens(125_000);
     if are_slow { stream.pick(&[300, 2000]) } else { 0 }
 }
 
-/// In a quarter of the runs, every clock drifts by up to 2 %, as with a bad crystal. Faults change the rate
-/// by more.
+/// Draws the clock rates. In a quarter of the runs, every clock drifts by up to 2 %, as with a bad crystal.
+/// Faults change the rate by more.
 fn clocks(seed: Seed, members: usize) -> Vec<u32> {
     let mut stream = seed.stream("swarm/clocks");
     if !stream.happens(250_000) {

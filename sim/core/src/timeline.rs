@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A file has at most this many of the last events, so that a browser still draws it quickly.
+/// The maximum number of events in a page, so that a browser still draws it quickly. The last ones are kept.
 const EVENTS_MAX: usize = 40_000;
 /// The approximate number of events in the initial view.
 const IN_VIEW: usize = 600;
@@ -142,7 +142,7 @@ fn spans<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Span<'a>> {
         match event.shape {
             Shape::Begins(kind) => {
                 if kind == "down" {
-                    // The spans of a process end with it, but its network stays cut.
+                    // A process exit ends the spans on its lane, except for network cuts.
                     let on_lane: Vec<_> = open
                         .keys()
                         .filter(|(other, kind)| *other == lane && *kind != "cut")

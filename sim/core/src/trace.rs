@@ -1,9 +1,9 @@
 //! The events of a run, and a hash over all of them. Two runs are identical if their hashes are equal.
 //!
-//! The hash is a chain: each event is hashed with its simulated time, its place, its bytes and the previous
-//! hash. The last link therefore covers the whole run, and the first differing link shows where two runs
-//! diverged. Keeping the events or links is optional and chosen at creation. A failed run is repeated with
-//! its events kept.
+//! The hash is a chain: each event is hashed with its simulated time, its location, its bytes and the
+//! previous hash. The last link therefore covers the whole run, and the first differing link shows where two
+//! runs diverged. Keeping the events or links is optional and chosen at creation. A failed run is repeated
+//! with its events kept.
 
 use std::fmt;
 use std::io::Write;
@@ -16,7 +16,7 @@ use twox_hash::XxHash3_128;
 pub struct Trace(Arc<Mutex<Inner>>);
 
 struct Inner {
-    /// The last link.
+    /// The last link of the hash chain.
     link: u128,
     events: u64,
     memory: Memory,
@@ -59,9 +59,9 @@ pub struct Event {
 pub enum Shape {
     /// An instantaneous event.
     Point,
-    /// Bytes are sent to this place.
+    /// Bytes are sent to the named member or client.
     Sent(String),
-    /// Bytes are received from this place.
+    /// Bytes are received from the named member or client.
     Received(String),
     /// A span of this kind begins.
     Begins(&'static str),
@@ -215,7 +215,7 @@ impl Inner {
         self.room.clear();
         self.room.extend_from_slice(&self.link.to_le_bytes());
         self.room.extend_from_slice(&at.as_nanos().to_le_bytes());
-        // A place contains no zero byte, so the terminator is unambiguous.
+        // `place` contains no zero byte, so the terminator is unambiguous.
         self.room.extend_from_slice(place.as_bytes());
         self.room.push(0);
         self.room.write_fmt(what).expect("a vector takes all that is written");

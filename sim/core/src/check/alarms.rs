@@ -75,7 +75,7 @@ impl Alarms {
     }
 }
 
-/// A renewal writes if it must clear the lease's checkpoint.
+/// Whether a request may write. A lease renewal writes if it must clear the lease's checkpoint.
 fn may_write(request: &Request) -> bool {
     use Request::{Compact, DeleteRange, LeaseGrant, LeaseKeepAlive, LeaseRevoke, Put, Txn};
     matches!(

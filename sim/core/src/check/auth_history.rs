@@ -86,7 +86,7 @@ struct AuthState {
 }
 
 impl AuthHistory {
-    /// Records the effects and the resulting status of one turn of member `place`.
+    /// Records the effects and the resulting status of one loop iteration of member `place`.
     pub fn turn(&self, place: usize, effects: &Effects, status: &Status) {
         let mut inner = self.0.lock().expect("no panic while it is held");
         let records = effects.persist.iter().flat_map(|persist| &persist.records);
@@ -184,7 +184,7 @@ impl AuthStates {
         &had[first..last]
     }
 
-    /// Returns the smallest range of states and revisions that covers `had`.
+    /// Returns the smallest range of states and revisions that covers the applied states in `had`.
     fn met<'a>(&'a self, had: impl Iterator<Item = &'a Had> + Clone) -> Met<'a> {
         let states = had.clone().map(|had| had.states);
         let states = states.clone().min().zip(states.max());
@@ -218,13 +218,14 @@ impl Inner {
 
     /// Applies the entries up to `index`. The first member to apply an index has the entry in its log,
     /// because a snapshot only covers entries that another member has applied. `members` is the membership
-    /// after the turn, if it changed. It shows whether a removal succeeded, since IDs are never reused.
+    /// after the loop iteration, if it changed. It shows whether a removal succeeded, since IDs are never
+    /// reused.
     fn apply(&mut self, place: usize, index: u64, members: Option<&[Member]>) {
         if index <= self.applied {
             return;
         }
-        // A restart reports only the last index of a streamed replay, and may be the first to apply the
-        // entries before it.
+        // After a streamed replay, a restarted member reports only its last index. It may be the first member
+        // to apply the preceding entries, so process those too.
         let unseen = std::mem::replace(&mut self.applied, index) + 1..=index;
         let entries: Vec<_> = self.logs.entry(place).or_default().extract_if(unseen, |_, _| true).collect();
         for (index, proposals) in entries {

@@ -10,7 +10,7 @@ pub(super) struct Credentials(BTreeMap<String, Credential>);
 #[derive(Clone, Debug)]
 struct Credential {
     password: Option<Secret>,
-    /// Tokens from earlier entries are revoked.
+    /// The lowest log index of a valid token. Tokens from earlier entries are revoked.
     first_index: u64,
 }
 
@@ -30,7 +30,7 @@ impl Credentials {
         }
     }
 
-    /// A simulated member stores passwords in place of their hashes.
+    /// Returns the user's password. Simulated members store passwords unhashed.
     pub(super) fn password_of(&self, user: &str) -> Option<&str> {
         std::str::from_utf8(self.0.get(user)?.password.as_ref()?.expose()).ok()
     }

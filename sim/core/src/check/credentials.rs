@@ -17,7 +17,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// A login is linearizable: it succeeds if and only if the password is right at some moment of the call.
+    /// Checks the outcome of a login. Logins are linearizable, so one may succeed only if the password was
+    /// valid at some point during the call, and may fail only if it was invalid at some point.
     pub(crate) fn check_login(
         self,
         states: &AuthStates,

@@ -100,7 +100,7 @@ fn learn<'a>(leases: &mut BTreeMap<i64, Lease<'a>>, operation: &'a Operation) {
             if let Some(lease) = leases.get_mut(&id.0) {
                 lease.revoked.get_or_insert(operation.invoked);
             }
-            // Revoked now, or by an earlier request.
+            // Either this request or an earlier one has revoked the lease.
             let is_gone = matches!(outcome, Outcome::Done(_) | Outcome::Refused(RequestError::LeaseNotFound));
             is_gone.then_some(id.0)
         }
@@ -169,7 +169,7 @@ fn check_unused_after_end(leases: &BTreeMap<i64, Lease<'_>>, operation: &Operati
     };
     let gone = leases.get(&used).and_then(|lease| lease.gone);
     match gone {
-        // A failed renewal proves nothing: an expiring lease cannot be renewed, but may not be revoked yet.
+        // Ignore failed renewals, because an expiring lease rejects renewals before it is revoked.
         Some((at, by)) if at < operation.invoked && !matches!(by.request, Request::LeaseKeepAlive(_)) => {
             let grant = leases[&used].grant;
             Err(Promise::LeaseGone.broken(format!("of {grant:?}, first was {by:?} and then {operation:?}")))

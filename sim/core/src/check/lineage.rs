@@ -21,9 +21,9 @@ pub(crate) struct Lineage(Arc<Mutex<Inner>>);
 struct Inner {
     /// The hash of each state's predecessor. A fork makes this a tree.
     parents: BTreeMap<Node, u128>,
-    /// The newest state that a process has read from each directory.
+    /// The newest state that a process has recovered from each data directory.
     found: BTreeMap<(VolumeId, Incarnation), Node>,
-    /// The last state of a process in each directory.
+    /// The last state that a process reached in each data directory.
     left: BTreeMap<(VolumeId, Incarnation), Node>,
 }
 
@@ -32,7 +32,7 @@ struct Inner {
 pub(crate) struct Descent {
     lineage: Lineage,
     directory: (VolumeId, Incarnation),
-    /// The commit index on its disk.
+    /// The commit index on the process's disk at startup.
     committed_at_start: u64,
     last: Option<Node>,
     /// The state that earlier processes found on the disk. Cleared once this process reaches its index.
@@ -50,8 +50,8 @@ impl Lineage {
     ) -> Descent {
         let mut inner = self.0.lock().expect("no panic while it is held");
         let inherited = inner.found.get(&directory).copied().filter(|_| !has_corrupt_files);
-        // A process replays its log before it is observed, so derive its initial state from its
-        // predecessor's.
+        // A process replays its log before it is observed, so derive its initial state from the last state of
+        // the previous process.
         let left = inner
             .left
             .get(&directory)
@@ -64,7 +64,8 @@ impl Lineage {
 }
 
 impl Inner {
-    /// `None` if no observed process has applied one of the entries in between.
+    /// Returns the hash of a state's ancestor at `wanted_index`, or `None` if an entry in between was never
+    /// observed being applied.
     fn ancestor(&self, (mut index, mut hash): Node, wanted_index: u64) -> Option<u128> {
         while index > wanted_index {
             (index, hash) = (index - 1, *self.parents.get(&(index, hash))?);
@@ -113,7 +114,7 @@ mod tests {
         assert_eq!(run(2, 1, &[(1, 10), (2, 21), (3, 31)]), Ok(()));
         assert_eq!(run(1, 3, &[(3, 31)]), Err(Some(Promise::NothingOverwritten)));
         assert_eq!(run(1, 3, &[(3, 30)]), Ok(()));
-        // A process that applies nothing has still found the entries that it replayed.
+        // Replayed entries count as recovered state even if the process applies nothing else.
         assert_eq!(run(3, 0, &[(1, 10), (2, 20)]), Ok(()));
         assert_eq!(run(3, 2, &[]), Ok(()));
         assert_eq!(run(3, 3, &[(3, 31)]), Err(Some(Promise::NothingOverwritten)));

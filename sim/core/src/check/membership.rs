@@ -1,4 +1,4 @@
-//! The cluster's members, as the data members have applied them.
+//! Records the cluster membership as applied by the data members.
 
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;

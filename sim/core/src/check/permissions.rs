@@ -199,19 +199,20 @@ fn needs_of_write(write: &Write) -> Vec<Need> {
     }
 }
 
-/// Attaching a key to a lease requires write permission for all keys of that lease.
+/// Returns the permissions for a put. Attaching a key to a lease requires write permission for all keys of
+/// that lease.
 fn needs_of_put(put: &Put) -> Vec<Need> {
     let lease = put.lease.filter(|lease| *lease != 0).map(Need::WriteLease);
     with_prev(KeyRange::one(put.key.clone()), put.prev_kv).into_iter().chain(lease).collect()
 }
 
-/// A write with `prev_kv` also requires read permission.
+/// Returns the permissions for writing `keys`. With `prev_kv`, they include read permission.
 fn with_prev(keys: KeyRange, prev_kv: bool) -> Vec<Need> {
     let read = prev_kv.then(|| Need::Read(keys.clone()));
     [Need::Write(keys)].into_iter().chain(read).collect()
 }
 
-/// A transaction requires the permissions for its compares and for both branches.
+/// Returns the permissions for a transaction: those of its compares and of both branches.
 fn needs_of_txn(txn: &Txn) -> Vec<Need> {
     let compares = txn.compares.iter().map(|compare| Need::Read(compare.keys.clone()));
     let ops = txn.success.iter().chain(&txn.failure).flat_map(|op| match op {
@@ -232,7 +233,7 @@ mod tests {
     use detcd_engine::request::{Access, AuthChange, LeaseId, Permission, Response};
     use std::collections::BTreeMap;
 
-    /// `ann` may write `a` from second 10 to second 20.
+    /// Builds auth states in which `ann` may write `a` from second 10 to second 20.
     fn states() -> AuthStates {
         let text = |text: &str| text.to_owned();
         let add = |name| AuthChange::UserAdd { name: text(name), password: None };

@@ -1,5 +1,5 @@
-//! Checks Raft's invariants (figure 3 and §5.1 of the paper) on every turn of every member and on every sent
-//! frame.
+//! Checks Raft's invariants (figure 3 and §5.1 of the paper) on every loop iteration of every member and on
+//! every sent frame.
 //!
 //! Votes and acknowledgements count once they are sent. Their durability is checked when the member restarts
 //! after a crash: it must still have the term and the entry.
@@ -45,16 +45,16 @@ struct Inner {
     /// The highest acknowledged index, by member and term.
     acknowledged: BTreeMap<(MemberId, u64), u64>,
     /// Each member's view of the voters, before and after its last applied membership change. Both are the
-    /// founders until it applies one.
+    /// initial members until it applies one.
     voters: BTreeMap<String, [BTreeSet<MemberId>; 2]>,
     founders: BTreeSet<MemberId>,
     commands: BTreeMap<CommandId, Command>,
     /// The removals in any log, with their indexes.
     removals: Vec<(u64, MemberId)>,
     forgetting: Forgetting,
-    /// Each leader's term and commit index after its last turn.
+    /// Each leader's term and commit index after its last loop iteration.
     leads: BTreeMap<String, (u64, u64)>,
-    /// By leader and follower: the leader's term, and the highest index that it knows to match.
+    /// The leader's term and a lower bound on its match index, by leader and follower.
     known: BTreeMap<(MemberId, MemberId), (u64, u64)>,
 }
 
@@ -69,8 +69,8 @@ impl Raft {
         self.with(|inner| inner.note_voters(name, members));
     }
 
-    /// A member with a corrupt WAL may forget a failed candidacy after `term`: only that process counted its
-    /// vote for itself.
+    /// Discards a member's self-votes in the elections after `term` that it did not win. A member with a
+    /// corrupt WAL may safely lose them, because no other process counted them.
     pub(super) fn forget_candidacies(&self, member: MemberId, name: &str, term: u64) {
         self.with(|Inner { votes, acknowledged, leaders, sent, .. }| {
             let has_failed = |of: u64| of > term && leaders.get(&of).is_none_or(|leader| leader != name);
@@ -80,12 +80,12 @@ impl Raft {
         });
     }
 
-    /// The members whose removal is in some log, after this index.
+    /// Returns the members that have a removal entry after `index` in any log.
     pub(crate) fn removals_after(&self, index: u64) -> Vec<MemberId> {
         self.with(|inner| inner.removals.iter().filter(|(at, _)| *at > index).map(|(_, id)| *id).collect())
     }
 
-    /// Checks the state that a member has recovered from its disk, on its first turn after a start.
+    /// Checks the state that a member has recovered from its disk, on its first loop iteration after a start.
     ///
     /// # Panics
     /// Panics if the member has lost a term or an entry that it had acknowledged to others.
@@ -108,7 +108,7 @@ impl Raft {
         }
     }
 
-    /// Checks one turn of a member.
+    /// Checks one loop iteration of a member.
     ///
     /// # Panics
     /// Panics if two logs differ, a new leader lacks a committed entry, or a leader resends acknowledged
@@ -188,7 +188,7 @@ impl Inner {
                 Command::Membership(MembershipChange::Remove(id), _) => {
                     self.removals.push((entry.index, *id))
                 }
-                // It has the ID of the change that it replaces.
+                // Skip the rejection, because it reuses the command ID of the change that it replaces.
                 Command::MembershipRefused(_) => continue,
                 _ => {}
             }
@@ -210,7 +210,7 @@ impl Inner {
     /// Detects a leader that resends acknowledged entries. A heartbeat's commit index never exceeds what the
     /// follower has acknowledged, so it is a lower bound on the leader's match index. Messages are checked
     /// when they are created, because those that wait for the disk can be overtaken by later ones. The order
-    /// within one turn is unknown.
+    /// within one loop iteration is unknown.
     fn check_no_resend(&mut self, messages: &[&PeerMessage]) -> Option<String> {
         let of_kind = |wanted: RaftMessageKind| {
             messages.iter().filter_map(move |message| match &message.body {
@@ -235,7 +235,8 @@ impl Inner {
     }
 
     /// When a leader advances its commit index, a majority must have acknowledged that index in its term. The
-    /// same turn may apply a membership change, so a majority of the old or the new voters is enough.
+    /// same loop iteration may apply a membership change, so a majority of the old or the new voters is
+    /// enough.
     fn check_commit_majority(&mut self, name: &str, effects: &Effects, status: &Status) -> Option<String> {
         if let Some(members) = &effects.members {
             self.note_voters(name, members);

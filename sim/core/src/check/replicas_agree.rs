@@ -1,7 +1,8 @@
 //! Checks that all members have the same state at every applied index, whether they reached it by applying
 //! entries, by recovering from a local snapshot and the log, or by installing a peer's snapshot.
 //!
-//! The check runs on every turn of every member, so it finds a divergence at the entry that caused it.
+//! The check runs on every loop iteration of every member, so it finds a divergence at the entry that caused
+//! it.
 
 use super::auth_history::AuthHistory;
 use super::leases::Clocks;
@@ -43,7 +44,7 @@ struct Inner {
     memberships: Memberships,
     compared: u64,
     snapshots_sent: usize,
-    /// Hashes of states that an intruder has forged.
+    /// The hashes of the states in forged snapshots.
     forbidden: BTreeSet<u128>,
 }
 
@@ -138,14 +139,14 @@ pub struct MemberObserver {
     received: Mutex<Received>,
 }
 
-/// The status of a member after its last turn.
+/// The status of a member after its last loop iteration.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
     term: u64,
     committed: u64,
     applied: u64,
     is_leader: bool,
-    /// A leader has proved to this process that it lacks entries.
+    /// Whether this process has received evidence from a leader that its log lacks entries.
     knows_of_loss: bool,
     /// The last observed offset of the member's clock from true time, in milliseconds.
     clock_offset_ms: i64,
@@ -183,7 +184,7 @@ impl MemberObserver {
         effects.applied.iter().try_for_each(|node| descent.reaches(*node, installed == Some(node.0)))
     }
 
-    /// I28: a member that knows that it lacks entries neither votes nor campaigns.
+    /// I28: checks that a member that has detected missing entries neither votes nor campaigns.
     fn require_no_vote(&self, effects: &Effects) {
         let is_vote = |message: &&PeerMessage| {
             matches!(&message.body, PeerBody::Raft(raft)
@@ -195,7 +196,8 @@ impl MemberObserver {
         }
     }
 
-    /// Returns the clock's new offset, and records any gain since the last turn for the lease checker.
+    /// Returns the clock's new offset, and records any gain since the last loop iteration for the lease
+    /// checker.
     fn update_clock_offset(&self, now: Time, before_ms: Option<i64>) -> i64 {
         let truth = crate::clock::simulated_now();
         let truth_ms = i64::try_from(truth.as_millis()).expect("a run is short");
@@ -244,8 +246,8 @@ impl Observer for MemberObserver {
         if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
             return;
         }
-        // A directory from before a restore is a second history, and its member may raise the alarm for
-        // itself.
+        // A data directory from before a restore has a divergent history, so its member may raise the alarm
+        // against itself.
         let is_explained =
             || status.alarms.iter().any(|alarm| self.agreement.raft().is_survivor(alarm.member));
         let how = format_args!("{} has the alarm", self.member);
@@ -282,8 +284,8 @@ impl Observer for MemberObserver {
                     .raft()
                     .starts_with(&self.member, self.agreement.membership().at(status.applied));
             }
-            // This must precede the check of the turn, in which a sole voter may already lead and accept
-            // commands.
+            // This must precede the check of the loop iteration, in which a sole voter may already lead and
+            // accept commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
         }
         if !self.id.is_witness() {

@@ -52,8 +52,8 @@ fn is_consistent(result: &ServiceResult, reference: &ReferenceHistory) -> bool {
             revision >= floor && leader_at(*revision).as_ref() == Some(leader)
         }
         ServiceResult::Observed(leaders) => {
-            // A value that was read is current at the header's revision; one from a watch event is current at
-            // its own.
+            // A value from a read must be current at the header's revision, and one from a watch event at the
+            // event's revision.
             let did_lead = |(revision, kv): &(i64, KeyValue)| {
                 [*revision, kv.mod_revision].into_iter().any(|at| leader_at(at).as_ref() == Some(kv))
             };

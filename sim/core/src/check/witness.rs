@@ -18,7 +18,8 @@ fn require(is_kept: bool, what: impl std::fmt::Debug) {
     assert!(is_kept, "{}", Promise::WitnessHasNoData.broken(format!("it got {what:?}")));
 }
 
-/// A piece of a snapshot starts at a section, or at the preamble.
+/// Checks that a snapshot chunk has only header and end sections. A chunk starts at a section boundary or at
+/// the preamble.
 pub(super) fn check_piece(piece: &[u8]) {
     let mut rest = piece.strip_prefix(b"DETCDSNP").map_or(piece, |rest| &rest[4..]);
     while let [kind, a, b, c, d, tail @ ..] = rest {

@@ -22,7 +22,7 @@ pub(super) enum Shrinks {
     No,
 }
 
-/// Where a case comes from.
+/// The origin of a case.
 #[derive(Clone, Debug)]
 pub(super) struct Source<'a> {
     /// The command that reruns the case.

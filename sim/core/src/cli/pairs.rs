@@ -1,4 +1,4 @@
-//! Counts the runs in which each feature met each class of faults.
+//! Counts the runs for each combination of a feature and a fault class.
 
 use crate::case::Case;
 use crate::plan::FaultClass;

@@ -1,4 +1,4 @@
-//! Tracks which probes the seeds reach, and reaches the others with saved cases.
+//! Tracks which probes the seeds reach, and runs saved cases to cover the remaining ones.
 
 use crate::case::Case;
 use crate::corpus;

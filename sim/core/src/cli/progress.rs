@@ -11,7 +11,7 @@ const BAR_REFRESH_HZ: u8 = 5;
 /// Each waiver's name, its probe, and the maximum percentage of seeds that may need it.
 const WAIVERS: [(&str, &str, u64); 2] =
     [("progress", "progress_waived", 20), ("safety", "undetectable_loss", 4)];
-/// Fewer seeds could exceed those shares by chance.
+/// The minimum number of seeds for enforcing `WAIVERS`. A smaller sample could exceed the limits by chance.
 const BOUNDED_SEEDS_MIN: u64 = 500;
 
 /// Totals over many runs.
@@ -58,7 +58,7 @@ impl Sum {
         )
     }
 
-    /// A waived seed checks less, so a change that waives many must not pass unnoticed.
+    /// Fails if too many seeds needed a waiver, because waived seeds are checked less thoroughly.
     pub(super) fn bound_waivers(&self) -> Result<(), String> {
         for ((name, _, percent_max), count) in WAIVERS.into_iter().zip(self.waived) {
             if self.seeds >= BOUNDED_SEEDS_MIN && count * 100 > percent_max * self.seeds {

@@ -46,7 +46,7 @@ struct Inner {
     keep_alives: Mutex<IdleKeepAlives>,
 }
 
-/// Keyed by the member's address and the metadata that the stream was opened with.
+/// Idle keepalive streams, by member address and the metadata that they were opened with.
 type IdleKeepAlives = BTreeMap<(SocketAddr, CallMetadata), Vec<KeepAlives>>;
 
 impl Grpc {

@@ -21,7 +21,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct InProcess {
     cluster: Cluster,
-    /// Draws delays.
+    /// The random stream for message delays.
     stream: Arc<Mutex<Stream>>,
 }
 

@@ -1,5 +1,5 @@
-//! Accidents with volumes and disk images. A machine has one at a time, and each is undone when the faults
-//! end.
+//! Faults that misplace volumes or restore old disk images. A machine has at most one at a time, and each is
+//! undone when the fault phase ends.
 
 use super::Cluster;
 use crate::clock::simulated_now;
@@ -12,9 +12,9 @@ use server_sim::handle::MemberHandle;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// A member that does not stop within this is paused, or its disk is slow.
+/// The timeout for a graceful stop. Only a member that is paused or has a slow disk exceeds it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than a starting member waits for a peer's member list.
+/// How long peer responses are dropped. Must exceed `ASK_TIMEOUT`.
 const PEER_SILENCE: Duration = Duration::from_millis(2500);
 
 /// An accident in progress on a machine, with the data needed to undo it.
@@ -28,19 +28,19 @@ pub(super) enum Accident {
     Swapped {
         with: usize,
     },
-    /// Nothing to undo. The machine is reserved for an old image, or is the other half of a swap.
+    /// The machine is reserved for an old disk image, or is the other half of a swap. There is nothing to
+    /// undo.
     Busy,
 }
 
 impl Cluster {
-    /// The machine loses power and its disk. It starts again with an empty one after `delay`, or when the
-    /// faults end.
+    /// Cuts the machine's power and wipes its disk. It restarts after `delay`, or when the faults end.
     pub(crate) async fn lose_disk(self, place: usize, delay: Option<Duration>) {
         self.wipe(place);
         let Some(delay) = delay else { return };
         sleep(delay).await;
         if !self.0.rejoins && !self.machine(place).have_faults_ended() {
-            // If no peer responds in time, the member founds the cluster again under its old ID.
+            // Drop the peers' responses, so that the member bootstraps the cluster again under its old ID.
             for other in (0..self.size()).filter(|other| *other != place) {
                 let (from, to, until) = (self.id(other), self.id(place), simulated_now() + PEER_SILENCE);
                 self.network().lose(from, to, FrameKind::Piece, 1_000_000, until);
@@ -150,7 +150,7 @@ impl Cluster {
         (0..self.size()).any(|place| self.slot(place).displaced.is_some())
     }
 
-    /// An operator attaches the volume that an old image has displaced. Returns whether there was one.
+    /// Reattaches the machine's own volume if an old disk image has replaced it. Returns whether it did.
     pub(crate) fn put_back(&self, place: usize) -> bool {
         let Some(volume) = self.slot(place).displaced.take() else { return false };
         self.kill(place);
@@ -159,7 +159,7 @@ impl Cluster {
         true
     }
 
-    /// Stops the machine and gives it another volume, or an empty one. Returns its own.
+    /// Stops the machine and attaches `volume`, or an empty one. Returns the machine's own volume.
     pub(crate) fn attach_unchecked(&self, place: usize, volume: Option<Volume>) -> Volume {
         self.kill(place);
         self.slot(place).is_unchecked = true;
@@ -190,8 +190,8 @@ impl Cluster {
         }
     }
 
-    /// Whether the machine runs an old volume whose member was removed, as were all voters that could notify
-    /// it.
+    /// Whether the machine runs a removed member from an old volume, and all voters that could notify it of
+    /// the removal were removed too.
     fn is_forgotten(&self, place: usize, member: &MemberHandle) -> bool {
         self.machine(place).has_changed_volume() && !self.slot(place).is_survivor && {
             let all = self.agreement().membership();
@@ -200,8 +200,8 @@ impl Cluster {
         }
     }
 
-    /// Whether the cluster has this directory's member registered on another machine or with another
-    /// directory.
+    /// Whether the cluster has registered this directory's member on another machine or with another
+    /// incarnation.
     pub(super) fn is_stray(&self, place: usize) -> bool {
         let machine = self.machine(place);
         let is_suspect = machine.has_changed_volume() && !self.slot(place).is_survivor;

@@ -36,7 +36,8 @@ impl Cluster {
             return;
         }
         slot.boots += 1;
-        // A process without a directory may wait a long time before it starts a member.
+        // Reset memory corruption now, because a process without a data directory may wait a long time before
+        // it starts a member.
         memory::renew(slot.id.0);
         probe!(
             "first_start_begun_again",
@@ -79,7 +80,8 @@ impl Cluster {
         if self.0.network.home_of(handle.member_id()) == Some(place) {
             self.expose_to_clients(place, process.boot, handle.clone());
         }
-        // Only a member without peers needs this check, which would slow down every run.
+        // Watch for missing files only on a salvaged member, which has no peers. The check would slow down
+        // every run.
         let mut missing_files = (self.slot(place).is_salvaged)
             .then(|| scrub::MissingFiles::new(handle.clone(), member.files_at_rest()));
         let failure = tokio::select! {
@@ -132,8 +134,8 @@ impl Cluster {
     /// Exposes the member to clients once it has a state, and serves gRPC once it is ready. One task waits
     /// for both, because two would be woken in a nondeterministic order.
     fn expose_to_clients(&self, place: usize, boot: u32, member: MemberHandle) {
-        // The real server opens its client ports only after a linearizable read, so no client sees an old
-        // image.
+        // The real server opens its client ports only after a linearizable read, so clients never see the
+        // stale data of an old disk image.
         let is_suspect = self.machine(place).has_changed_volume();
         let has_state = member.status().applied > 0 && !is_suspect;
         if has_state {

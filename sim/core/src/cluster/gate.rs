@@ -14,7 +14,7 @@ const RETRY: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Does nothing while an earlier call has not finished.
+    /// Closes the gate until `until`. Does nothing while an earlier call is in progress.
     pub(crate) async fn close_gate(self, phase: Phase, until: Duration) {
         if self.gate_reopens_at().is_some() {
             return;
@@ -42,7 +42,8 @@ impl Cluster {
         self.0.gate_reopens_at.lock().expect("no panic while it is held")
     }
 
-    /// A request for a stale attempt changes nothing, and its response has the current gate.
+    /// Sends a gate change and returns the resulting gate. A request for a stale attempt changes nothing, and
+    /// its response contains the current gate.
     async fn set_gate(&self, mut gate: Gate, phase: Phase) -> Gate {
         while gate.phase != phase {
             let request = Request::Alarm(AlarmRequest::Activate(gate.next(phase).to_alarm()));

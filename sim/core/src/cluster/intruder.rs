@@ -1,12 +1,12 @@
 //! Injects forged snapshots. Either a non-member sends one to the peer port, or one is in a member's
 //! directory at startup, as left by releases that stored a snapshot before checking its sender.
 //!
-//! Most intruders know only the cluster and member IDs, which every client receives, and invent an
+//! Most forged senders know only the cluster and member IDs, which every client receives, and invent an
 //! incarnation and a term. Some have eavesdropped on the leader and use its incarnation and term, so they are
 //! admitted, but they send another cluster's snapshot. There is no stronger guarantee: an attacker that can
 //! eavesdrop and forge can act as the leader, and only TLS prevents that.
 //!
-//! A member must reject the snapshot by its last piece, must not keep it under a snapshot's file name, and
+//! A member must reject the snapshot by its last chunk, must not keep it under a snapshot's file name, and
 //! must not start from a planted file. Its state hash reveals a violation.
 
 use super::{Cluster, SNAPSHOTS};
@@ -42,11 +42,11 @@ pub struct Intruder {
     pub member: usize,
     /// The offset from the receiver's index to that of the claimed sender.
     pub from: usize,
-    /// Whether the intruder impersonates the leader, with its term and incarnation.
+    /// Whether the sender impersonates the leader, using its term and incarnation.
     pub overhears: bool,
-    /// The number of pieces that the snapshot is split into.
+    /// The number of chunks that the snapshot is split into.
     pub pieces: usize,
-    /// The number of pieces that are sent.
+    /// The number of chunks that are sent.
     pub sent: usize,
 }
 
@@ -118,8 +118,8 @@ impl Cluster {
             let taken = format_args!("piece {number} of {pieces} of a snapshot of {from}'s: {ack:?}");
             self.trace().event("intruder", format_args!("member {member}: {taken}"), &[]);
             let how = || format!("member {member} took {taken}, overheard: {overhears}");
-            // Another intruder may have sent part of the same snapshot. The response then has that transfer's
-            // offset.
+            // Another forged transfer may have sent part of the same snapshot. The response then has that
+            // transfer's offset.
             let is_whole = last && ack.offset == end as u64;
             assert!(ack.refused || (overhears && !is_whole), "{}", Promise::Planted.broken(how()));
             if ack.refused || ack.offset != end as u64 {
@@ -155,7 +155,7 @@ impl Cluster {
         true
     }
 
-    /// The leader, with its incarnation and term.
+    /// Returns the leader's ID, incarnation and term.
     async fn leader_identity(&self, member: usize) -> Option<(MemberId, Incarnation, u64)> {
         let (place, term) = self.leader().filter(|(place, _)| *place != member)?;
         let handle = self.handle(place)?;

@@ -141,7 +141,7 @@ impl Cluster {
             (None, Some(founder)) => founder.peer_urls.clone(),
             (None, None) => vec![UNLISTED_URL.to_owned()],
         };
-        // A founder's flags do not name the members that were added on spare machines.
+        // An initial member's flags omit the members that were added on spare machines.
         let is_named = |other: usize| founder.is_none() || other < initial.members.len();
         let mut peers = process.transport.configured_peers();
         peers.retain(|peer| self.0.network.place_of(peer).is_some_and(is_named));
@@ -162,7 +162,7 @@ impl Cluster {
         }
     }
 
-    /// `GET /members`.
+    /// Fetches a peer's member list, like `GET /members`.
     pub(super) async fn ask(&self, process: &Process, peer: membership::Member) -> Peer {
         let respond = async |place: usize| {
             let Some(member) = self.member(place) else {
@@ -237,8 +237,8 @@ impl Cluster {
         if let Some(cluster) = machine.cluster().filter(|_| slot.is_recoverable) {
             self.0.network.set_cluster(place, cluster);
         }
-        // A member on the wrong machine receives nothing unless it subscribes, so it cannot vote or
-        // acknowledge entries unless it is a quorum by itself.
+        // A member on the wrong machine receives frames only through fallback connections. Without those, it
+        // cannot vote or acknowledge entries unless it is a quorum by itself.
         if !self.0.network.identify(place, id, &name) || slot.is_salvaged || slot.is_unchecked {
             let is_copy = matches!(slot.accident, Some(Accident::Copied(_)));
             let observer = is_copy.then(|| Arc::new(CopyObserver(self.0.agreement.clone())) as _);
@@ -267,8 +267,8 @@ fn machine_name(place: usize) -> String {
     format!("machine-{place}")
 }
 
-/// The server keeps the old files. Here they are removed, so that no later fault mistakes them for the
-/// member's.
+/// Removes the old member files. The real server keeps them, but here a later fault could mistake them for
+/// current files.
 async fn set_aside(disk: &dyn Disk) -> Result<(), DiskError> {
     let dir = Path::new(DATA_DIR);
     let failed = |cause| DiskError { operation: "set aside", path: dir.to_owned(), cause };

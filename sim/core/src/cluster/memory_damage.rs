@@ -11,7 +11,8 @@ use detcd_engine::simulation::memory;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Allowance on top of the scrub interval, because files are scrubbed too and a busy member is slow.
+/// The time allowed for detection beyond the scrub interval, because files are scrubbed too and a busy member
+/// is slow.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -58,7 +58,7 @@ pub(crate) struct Interruption {
 pub(crate) struct Invocation<'a> {
     pub(crate) command: Command<'a>,
     pub(crate) is_forced: bool,
-    /// The flags name only this member, as those of a founder do.
+    /// Whether the flags list only this member, as for the first member of a cluster.
     pub(crate) omits_peers: bool,
     pub(crate) interruption: Option<Interruption>,
 }
@@ -78,7 +78,7 @@ struct SimHost<'a> {
 }
 
 impl Cluster {
-    /// From now on, the checkers that assume one history ignore all machines.
+    /// Marks all machines as recoverable, so that the checkers that assume a single history ignore them.
     pub(crate) fn allow_recoveries(&self) {
         for place in 0..self.size() {
             let mut slot = self.slot(place);
@@ -217,7 +217,7 @@ impl SimHost<'_> {
         Ok(converted?)
     }
 
-    /// Does nothing unless the directory is a removed member's.
+    /// Runs the `--auto-rejoin` steps. Does nothing unless the directory belongs to a removed member.
     async fn rejoin(&self) -> Result<(), Box<dyn Error>> {
         let (dir, process) = (Path::new(DATA_DIR), &self.process);
         swap::prepare_start(&self.disk, dir).await.map_err(|error| error.to_string())?;

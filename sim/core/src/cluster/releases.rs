@@ -42,7 +42,7 @@ impl Cluster {
         *self.0.releases.lock().expect("no panic while it is held") = now;
     }
 
-    /// Whether a member runs the release that the offline tools belong to.
+    /// Whether a member runs the same release as the offline tools.
     pub(crate) fn runs_this_release(&self, place: usize) -> bool {
         self.slot(place).release == Release::THIS
     }

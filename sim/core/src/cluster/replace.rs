@@ -23,7 +23,7 @@ pub(super) enum Replacement {
     /// No replacement is in progress.
     #[default]
     None,
-    /// The member is being removed, and may end by itself.
+    /// The member is being removed, and its process may exit.
     Leaves,
     /// The machine has no member.
     Vacant,
@@ -58,7 +58,7 @@ impl Cluster {
         self.revive(place);
         if as_learner {
             self.change(MembershipChange::Promote(new)).await;
-            // A learner that has rejoined meanwhile is a learner again, under another ID.
+            // A learner that has auto-rejoined meanwhile has a new ID, which must be promoted too.
             while let Some(Member { id, .. }) = self.registered_at(place).filter(|member| member.is_learner) {
                 sleep(RETRY).await;
                 self.change(MembershipChange::Promote(id)).await;
@@ -116,7 +116,7 @@ impl Cluster {
         for (place, request) in twice_each.cycle().zip(asks.iter().cycle()) {
             let Some(member) = voter_at(place) else {
                 // A voter that restarts without a quorum keeps its client port closed. The operator then
-                // starts the new member, which finds itself through the peer port.
+                // starts the new member, which looks up its own membership through the peer port.
                 if matches!(change, MembershipChange::Add { .. })
                     && (0..self.data_members()).all(|place| voter_at(place).is_none())
                     && is_made(&change, self.0.agreement.membership().newest())

@@ -12,12 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// About the number of disk operations in a salvage.
+/// The approximate number of disk operations in a salvage.
 const OPERATIONS_MAX: u64 = 120;
 
 #[derive(Clone, Copy)]
 pub(crate) struct SalvagePlan<'a> {
-    /// The first attempt loses power after this many disk operations, if it has as many.
+    /// The number of disk operations after which the first attempt loses power, unless it has finished.
     operations: u64,
     backup: Option<&'a [u8]>,
     on_lost_entry: OnLostEntry,

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const PORT: u16 = 2379;
-/// etcd's default.
+/// The maximum number of operations in a transaction (etcd's default).
 const TXN_OPS_MAX: usize = 128;
 /// All calls must end within this many polls after their member has stopped. The limit counts polls instead
 /// of time, because a paused machine cannot respond.

@@ -116,7 +116,7 @@ impl Cluster {
             End::Removed { member, restarts } => self.check_removal(place, *member, *restarts),
             End::Refused(Refusal::Removed(member)) | End::NotStarted(StartError::Removed { member, .. }) => {
                 let has_successor = self.0.rejoins && self.registered_at(place).is_some();
-                // A peer that lags may not know of the successor yet.
+                // A lagging peer may not have applied the addition of the replacement member yet.
                 self.check_removal(place, *member, has_successor)
             }
             End::Refused(Refusal::Duplicate) | End::Unprepared(_) => Err(Promise::Starts),
@@ -142,7 +142,7 @@ impl Cluster {
                     machine.is_damaged() && error.to_string().contains("the next start fetches their state");
                 allow(machine.has_failed() || refetches, Verdict::Restart, Promise::StaysUp)
             }
-            // A directory from before a downgrade needs the later release.
+            // A data directory from before a downgrade can only be opened by the later release.
             End::Failed(MemberError::TooNew(_)) | End::NotStarted(StartError::TooNew { .. }) => {
                 allow(machine.has_changed_volume(), Verdict::StaysDown, Promise::StaysUp)
             }
@@ -151,7 +151,8 @@ impl Cluster {
             End::NotStarted(error) => {
                 let lacks_entries = matches!(error, StartError::DataDir(DataDirError::Incomplete { .. }))
                     && self.0.agreement.raft().has_lost_entries(machine.owner().map(|(owner, _)| owner));
-                // That repair must succeed if every other member responds, and knows this directory.
+                // Restart the member if the repair of its missing entries must succeed: all other members are
+                // up and recognize this directory.
                 let is_known = self.0.agreement.raft().recorded_incarnation(self.id(place)).is_some()
                     && !self.is_stray(place);
                 let are_all_up = (0..self.size()).all(|other| other == place || self.member(other).is_some());

@@ -56,7 +56,7 @@ impl DiskFaults {
 }
 
 impl Machine {
-    /// Schedules an I/O error for the operation of this kind that follows `after` more.
+    /// Schedules an I/O error for an operation of this kind, after `after` more have succeeded.
     pub fn fail(&self, kind: OperationKind, after: u64) {
         self.lock().faults.fails.push((kind, after));
     }
@@ -67,7 +67,7 @@ impl Machine {
         faults.full_until = faults.full_until.max(until);
     }
 
-    /// From now on, the files may grow by this much in total.
+    /// Limits the further growth of all files to `free_bytes` in total.
     pub(crate) fn limit_free_space(&self, free_bytes: u64) {
         let mut state = self.lock();
         state.faults.capacity_bytes = Some(state.filesystem.used_bytes() + free_bytes);
@@ -105,7 +105,7 @@ impl Machine {
 }
 
 impl State {
-    /// `None` if the capacity is not limited.
+    /// Returns the free space, or `None` if the capacity is unlimited.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.faults
             .capacity_bytes

@@ -65,9 +65,9 @@ impl Directory {
 pub(super) struct SimFilesystem {
     nodes: BTreeMap<Inode, Node>,
     next: Inode,
-    /// As in POSIX, a removed file lasts until it is closed.
+    /// The open files. As in POSIX, a removed file persists until it is closed.
     open_files: Vec<(Inode, Weak<()>)>,
-    /// Renames between directories that are not durable: the change of each directory.
+    /// Renames between directories that are not durable yet, each as a pair of directory changes.
     moves: Vec<[(Inode, Change); 2]>,
 }
 
@@ -105,7 +105,7 @@ impl SimFilesystem {
         self.file(inode).map(|_| inode)
     }
 
-    /// The file is open until the result is dropped, or the power fails.
+    /// Keeps a file open until the returned guard is dropped or the power fails.
     pub(super) fn keep_open(&mut self, inode: Inode) -> Arc<()> {
         let open = Arc::new(());
         self.open_files.retain(|(_, open)| open.strong_count() > 0);

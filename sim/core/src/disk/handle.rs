@@ -27,7 +27,7 @@ struct Asked<'a> {
     kind: OperationKind,
     doing: &'static str,
     path: &'a Path,
-    /// The free space that it needs.
+    /// The free space that the operation needs.
     needed_bytes: u64,
 }
 
@@ -50,7 +50,8 @@ impl SimDisk {
         SimDisk { machine, boot, stays_open: false }
     }
 
-    /// For a process that uses several disks, each of which it closes.
+    /// Makes this handle stay usable after `close`, for a process that opens and closes the disk several
+    /// times.
     pub(crate) fn staying_open(self) -> SimDisk {
         SimDisk { stays_open: true, ..self }
     }
@@ -206,7 +207,7 @@ impl Disk for SimDisk {
         self.change(asked, |state| state.filesystem.sync_dir(dir))
     }
 
-    /// The whole file system is one volume, so all paths move together.
+    /// Pins the whole file system, because it is a single volume.
     fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(self.machine.lock().pin(self.boot)))
     }

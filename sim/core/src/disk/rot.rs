@@ -121,7 +121,7 @@ impl Machine {
         }
     }
 
-    /// Removes every file of a kind. Index runs go with their parity files.
+    /// Removes every file of a kind, including the parity files of index runs.
     pub(crate) fn remove_all(&self, kind: DamagedFile) {
         let mut state = self.lock();
         let mut paths = state.filesystem.files_of(kind);
@@ -185,7 +185,7 @@ impl Machine {
 impl State {
     fn lose(&mut self, path: &Path) {
         self.filesystem.remove(path).expect("its directory exists");
-        // Files are lost long after their directories were written back.
+        // Sync the parent directories, because real file loss occurs long after write-back.
         for dir in path.ancestors().skip(1).take(2) {
             self.filesystem.sync_dir(dir).expect("it exists");
         }
@@ -193,7 +193,7 @@ impl State {
         self.damaged.push(path.to_owned());
     }
 
-    /// Returns whether the file has that byte.
+    /// Adds a flaw at offset `at`. Returns whether the offset is within the file.
     fn add_flaw(&mut self, path: &Path, at: usize, flaw: Flaw) -> bool {
         let Ok(image) = self.filesystem.open(path).and_then(|inode| self.filesystem.file(inode)) else {
             return false;
@@ -210,8 +210,8 @@ impl State {
 }
 
 impl SimFilesystem {
-    /// A new directory's first batch needs no closing record: without it, the WAL does not match the
-    /// snapshot.
+    /// Makes the first WAL batch of a new directory eligible for corruption. Its loss is detectable without a
+    /// closing record, because the WAL would not match the snapshot.
     pub(super) fn expose_first_batch(&mut self, wal: &Path) {
         for name in self.list(wal).unwrap_or_default() {
             if let Ok(image) = self.open(&wal.join(name)).and_then(|inode| self.file(inode)) {

@@ -1,5 +1,5 @@
-//! Checks that a snapshot is readable when it gets its name. A member silently falls back to an older
-//! snapshot if the newest is corrupt, so no other checker notices a badly written one.
+//! Checks that a snapshot is readable when it is renamed to its final name. A member silently falls back to
+//! an older snapshot if the newest is corrupt, so no other checker notices a badly written one.
 
 use super::faults::is_snapshot;
 use super::{Machine, State};
@@ -10,7 +10,7 @@ use std::error::Error;
 use std::path::Path;
 
 impl Machine {
-    /// Called before `from` is renamed to `to`.
+    /// Checks the snapshot in `from` before it is renamed to `to`.
     pub(super) fn check_snapshot(&self, from: &Path, to: &Path) {
         if !is_snapshot(to) || to.extension().is_none_or(|extension| extension != "snap") {
             return;
@@ -27,8 +27,8 @@ impl Machine {
 }
 
 impl Machine {
-    /// The value files and index runs that no manifest in this directory names. Empty if a manifest is
-    /// corrupt.
+    /// Returns the value files and index runs that no manifest in this directory references. The result is
+    /// empty if a manifest is corrupt.
     pub(crate) fn unnamed_files(&self, snap_dir: &Path) -> Vec<String> {
         let mut unnamed = self.names(&snap_dir.with_file_name("values"));
         for name in self.names(snap_dir).iter().filter(|name| name.ends_with(".snap")) {

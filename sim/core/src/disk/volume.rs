@@ -9,7 +9,7 @@ use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Unique among all machines. A copy has its own.
+/// Identifies a volume across all machines. A copy of a volume gets a new ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VolumeId(u64);
 
@@ -25,7 +25,8 @@ pub(crate) struct Volume {
 pub(super) struct Mounts {
     ids: Stream,
     visible: VolumeId,
-    /// The root file system while the data volume is mounted, and the data volume while it is not.
+    /// The inaccessible file system: the root file system while the data volume is mounted, and otherwise the
+    /// data volume.
     hidden: (VolumeId, SimFilesystem),
     has_changed: bool,
     /// The volume on which the current process has locked its directory, and the volume that it has pinned.
@@ -125,7 +126,7 @@ impl Machine {
         let Mounts { locked, pinned, visible, .. } = state.mounts;
         let is_own = pinned.is_some() || locked.is_none_or(|locked| locked == visible);
         let how = (!is_own).then(|| format!("{} uses {} on another volume", state.name, path.display()));
-        // A panic must not poison the lock, which destructors take.
+        // Release the lock before panicking, because destructors take it and it must not be poisoned.
         drop(state);
         if let Some(how) = how {
             panic!("{}", Promise::OwnDirectory.broken(how));
@@ -173,7 +174,8 @@ impl State {
         self.on_volume(volume)?.0.file(inode)
     }
 
-    /// Fails if the volume has moved, because the next start would not find the acknowledged data.
+    /// Completes a sync. Fails if the mount has changed, because the next start would not find the
+    /// acknowledged data.
     pub(super) fn finish_sync(&mut self, volume: VolumeId, inode: Inode, point: SyncPoint) -> io::Result<()> {
         self.on_volume(volume)?.0.finish_sync(inode, point);
         self.check_pin()

@@ -173,11 +173,11 @@ pub fn check(bug: &'static Bug) -> Result<(), String> {
     find(bug, &Hunts::load()?).map(drop)
 }
 
-/// The first seed that finds a bug, from the cached one on and within the bug's budget. `None` if no seed is
-/// cached.
+/// Returns the first seed that finds a bug, starting at the cached seed and within the bug's budget. Returns
+/// `None` if no seed is cached.
 ///
 /// # Errors
-/// No seed finds it.
+/// Fails if no seed finds the bug.
 pub fn seed_that_finds(bug: &'static Bug, hunts: &Hunts) -> Result<Option<u64>, String> {
     hunts.of(bug).map(|found| search_seeds(bug, found.seed)).transpose()
 }

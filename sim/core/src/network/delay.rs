@@ -15,7 +15,7 @@ const LONGEST: Duration = Duration::from_secs(20);
 /// The quantiles of a shape at 1 - 2^-level, in thousandths of the median.
 type Quantiles = [u64; 17];
 
-/// The quantile is -log2 of the tail probability, which is linear in the level.
+/// The exponential distribution. Its quantile is -log2 of the tail probability, which is linear in the level.
 const EXPONENTIAL: Quantiles = [
     50, 1_000, 2_000, 3_000, 4_000, 5_000, 6_000, 7_000, 8_000, 9_000, 10_000, 11_000, 12_000, 13_000,
     14_000, 15_000, 16_000,
@@ -25,7 +25,8 @@ const LOGNORMAL: Quantiles = [
     50, 1_000, 1_963, 3_159, 4_637, 6_441, 8_618, 11_218, 14_297, 17_915, 22_137, 27_037, 32_691, 39_186,
     46_615, 55_079, 64_688,
 ];
-/// Alpha 1.2: one in a hundred takes 20 times the median, one in ten thousand 900 times.
+/// The Pareto distribution with alpha 1.2. One draw in a hundred is 20 times the median, and one in ten
+/// thousand 900 times.
 const PARETO: Quantiles = [
     561, 1_000, 1_782, 3_175, 5_657, 10_079, 17_959, 32_000, 57_018, 101_594, 181_019, 322_540, 574_701,
     1_024_000, 1_824_561, 3_250_997, 5_792_619,

@@ -32,7 +32,8 @@ impl State {
         Some((machine.node.clone()?, machine.inbox.clone()?))
     }
 
-    /// `None` for a member that has never started, and for a copy that calls its own machine.
+    /// Returns the machine that receives frames from `from` for member `to`. Returns `None` if the member has
+    /// never started, or is registered on the sender's own machine.
     pub(super) fn route(&self, from: Address, to: MemberId) -> Option<Address> {
         let home = self.homes.get(&to).copied().filter(|to| *to != from)?;
         let is_subscriber = |place: &Address| {
@@ -52,7 +53,8 @@ impl State {
         is_open((from, to)) && is_open((to, from)) && self.machines[to].inbox.is_some()
     }
 
-    /// The process that a subscriber finds at its member's home.
+    /// For a machine that uses fallback connections, returns the inbox of the process at its member's
+    /// registered address, if that is reachable.
     pub(super) fn original_of(&self, place: Address) -> Option<PeerInbox> {
         let machine = Some(&self.machines[place]).filter(|machine| machine.subscribes)?;
         let home = *self.homes.get(&machine.member).filter(|home| self.connects(place, **home))?;
@@ -134,7 +136,7 @@ impl State {
         let extra = link.losses.iter().filter(|(lost, _, until)| *lost == kind && now < *until);
         let extra = extra.map(|(_, per_million, _)| *per_million).max().unwrap_or(0);
         let is_cut = now < link.cut_until;
-        // Both are drawn in any case, so that later draws do not depend on the result.
+        // Always draw both losses, so that later draws do not depend on the result.
         let stream = self.stream_of((from, to, kind));
         let (usual, extra) = (stream.happens(delivery.drops_per_million), stream.happens(extra));
         is_cut || usual || extra
@@ -225,8 +227,8 @@ impl State {
                 self.insert(until, order, packet);
                 continue;
             }
-            // Another member at the addressee's home rejects the connection. A frame is never misrouted to a
-            // copy of its addressee.
+            // If another member runs on the addressee's machine, it rejects the connection. A frame is never
+            // misrouted to a copy of its addressee.
             let is_misrouted = packet.corruption == Some(Corruption::CrossWired);
             if now < link.cut_until || (self.machines[packet.to].member == packet.addressee) == is_misrouted {
                 self.counts.lost += 1;
@@ -277,7 +279,7 @@ impl State {
         }
     }
 
-    /// Returns the one-way delay of a snapshot piece or its response, or `None` if it is lost.
+    /// Returns the one-way delay of a snapshot chunk or its response, or `None` if it is lost.
     pub(super) fn piece_takes(&mut self, from: Address, to: Address, bytes: usize) -> Option<Duration> {
         let delivery = self.profile.delivery(FrameKind::Piece);
         if self.is_lost(from, to, FrameKind::Piece, delivery) {
@@ -291,7 +293,7 @@ impl State {
         Some(clogged + waits + delay * link.slowness)
     }
 
-    /// Returns a piece as it arrives, possibly corrupted. Its length never changes, because the transport
+    /// Returns a chunk as it arrives, possibly corrupted. Its length never changes, because the transport
     /// checks that.
     pub(super) fn piece_arrives(&mut self, from: Address, to: Address, piece: Bytes) -> Bytes {
         let per_million = self.profile.corrupts_per_million;

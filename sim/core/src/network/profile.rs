@@ -28,7 +28,7 @@ pub struct NetworkProfile {
     pub bytes_per_ms: u64,
     /// The capacity of a link's queue. Frames that do not fit are lost.
     pub queue_bytes: u64,
-    /// The share of frames and snapshot pieces that are corrupted, per million.
+    /// The share of frames and snapshot chunks that are corrupted, per million.
     pub corrupts_per_million: u32,
     /// The share of frames that are misrouted to a third member, per million.
     pub cross_wires_per_million: u32,
@@ -105,7 +105,7 @@ pub enum FrameKind {
     Lease,
     /// The hash of a member's state.
     StateHash,
-    /// A snapshot piece or its response.
+    /// A snapshot chunk or its response.
     Piece,
 }
 

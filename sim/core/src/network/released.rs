@@ -31,7 +31,7 @@ impl Network {
         self.cut_power(self.machine_of(member));
     }
 
-    /// Drops the frames in flight to a member, because another process has taken its place.
+    /// Drops the frames in flight to a member, because another process has replaced it.
     pub fn imposter_starts(&self, member: MemberId) {
         self.close_connections_to(self.machine_of(member));
     }

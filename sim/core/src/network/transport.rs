@@ -67,7 +67,7 @@ impl Transport for SimTransport {
     }
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
-        // Use a separate task, so that the piece arrives even if its sender stops waiting.
+        // Use a separate task, so that the chunk arrives even if its sender stops waiting.
         let carried = madsim::task::spawn(carry_chunk(self.network.clone(), self.place, to, chunk));
         Box::pin(async move { carried.await.ok()? })
     }

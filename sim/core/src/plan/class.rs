@@ -96,8 +96,8 @@ impl Rates {
         let on_per_million = seed.stream("swarm/rates").pick(&[100_000, 250_000, 500_000]);
         let draw = |(class, name, most): &(FaultClass, &str, u64)| {
             let mut stream = seed.stream(&format!("swarm/rates/{name}"));
-            // Each of these can take a member out for the rest of the run, which would leave few runs for the
-            // last phases.
+            // Make the classes from `Unmounts` on rarer. Each can disable a member for the rest of the run,
+            // which would leave few runs for the final phases.
             let share = if *class >= FaultClass::Unmounts { 3 } else { 1 };
             let is_on = stream.happens(on_per_million / share);
             is_on.then(|| (*class, stream.within(1..most + 1)))

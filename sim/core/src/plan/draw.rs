@@ -109,7 +109,7 @@ impl Targets {
                 let comes = stream.happens(700_000);
                 Fault::Wipe { member, stranger_after_ms: comes.then(|| stream.within(1..2000)) }
             }
-            // A sole member would found a new cluster, which is undetectable.
+            // A sole member would bootstrap a new cluster, which is undetectable.
             FaultClass::Unmounts | FaultClass::Misplacements if members == 1 => return None,
             FaultClass::Unmounts => Fault::Unmount {
                 member,
@@ -236,8 +236,8 @@ pub(super) fn shape(members: usize, stream: &mut Stream) -> Vec<Link> {
     Link::all(members).filter(|link| is_cut(link)).collect()
 }
 
-/// Times the late frames to arrive about when the others have elected a new leader: after one election
-/// timeout, but before the old leader steps down, which takes at most two.
+/// Draws a leader partition. The delayed frames arrive at about the time that the others elect a new leader:
+/// after one election timeout, but before the old leader steps down, which takes at most two.
 fn cut_off_leader(members: usize, stream: &mut Stream) -> Fault {
     let most_ms = stream.pick(&[500, 1500, 3500]);
     let base_ms = stream.within(most_ms / 4..most_ms);

@@ -220,23 +220,23 @@ pub enum Fault {
         member: usize,
         /// The kind of loss.
         loss: Loss,
-        /// The delay until the loss, which is also the age of an old image.
+        /// The delay until the loss, which is also the age of an old disk image.
         span_ms: u64,
         /// An optional outage that makes the member's vote decisive.
         outage: Option<Outage>,
     },
-    /// An intruder sends a forged snapshot to a member's peer port (`cluster/intruder.rs`).
+    /// An unknown peer sends a forged snapshot to a member's peer port (`cluster/intruder.rs`).
     SendSnapshot {
         /// The receiver.
         member: usize,
         /// The offset from the receiver's index to the claimed sender's. If that is the receiver, a
         /// non-member's ID is used.
         from: usize,
-        /// Whether the intruder impersonates the leader, with its incarnation and term.
+        /// Whether the sender impersonates the leader, using its incarnation and term.
         overhears: bool,
-        /// The number of pieces that the snapshot is split into.
+        /// The number of chunks that the snapshot is split into.
         pieces: usize,
-        /// The share of the pieces that are sent.
+        /// The share of the chunks that are sent.
         sent_per_million: u32,
         /// The duration of a subsequent power failure, if any.
         down_ms: Option<u64>,
@@ -377,7 +377,7 @@ impl Fault {
         }
     }
 
-    /// Whether it can leave corruption that shows only at a later start.
+    /// Whether the fault can leave corruption that is detected only at a later start.
     pub(crate) fn is_latent(&self) -> bool {
         matches!(self, Fault::Rot { .. } | Fault::DamageMemory { .. })
     }

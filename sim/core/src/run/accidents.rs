@@ -1,6 +1,6 @@
-//! The last phase of some runs: an accident with directories that needs a second installation or a spare
-//! machine. Each scenario founds its own clusters. The misplaced directory must not serve, and the intact
-//! majority must continue without an alarm.
+//! A final phase of some runs: misplaced data directories, in scenarios that need a second installation or a
+//! spare machine. Each scenario creates its own clusters. The misplaced directory must not serve, and the
+//! intact majority must continue without an alarm.
 
 use super::{Run, RunHandles};
 use crate::case::Case;
@@ -20,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 150_000;
-/// Long enough for several elections.
+/// How long a scenario is observed. Long enough for several elections.
 const OBSERVED: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -87,7 +87,7 @@ impl<'a> Scenario<'a> {
         }
     }
 
-    /// The clusters of a scenario have the same flags, and therefore the same IDs.
+    /// Creates a cluster. All clusters of a scenario have the same flags, and therefore the same IDs.
     fn cluster(&mut self, machines: usize, founders: usize, restoration: Option<Restoration>) -> Run {
         let swarm = self.swarm(machines);
         self.found(swarm, founders, restoration)
@@ -112,7 +112,7 @@ impl<'a> Scenario<'a> {
         Run::without_clients(cluster, swarm, self.trace.clone())
     }
 
-    /// Starts the founders, and writes some keys.
+    /// Creates a cluster, starts its initial members and writes some keys.
     pub(super) async fn used_cluster(&mut self, machines: usize, founders: usize) -> Result<Run, String> {
         let run = self.cluster(machines, founders, None);
         (0..founders).for_each(|place| run.cluster.start(place));
@@ -126,7 +126,7 @@ impl<'a> Scenario<'a> {
         sleep(Duration::from_millis(self.stream.within(0..3000))).await;
     }
 
-    /// As with kubeadm, the first member's flags name only itself.
+    /// Scenario: the first member restarts with an empty disk. As with kubeadm, its flags list only itself.
     async fn founder_starts_empty(&mut self) -> Result<(), String> {
         probe!("founder_started_empty");
         let run = self.used_cluster(self.members, 1).await?;
@@ -197,8 +197,8 @@ impl<'a> Scenario<'a> {
         run.write((place + 1) % members).await
     }
 
-    /// A minority that is cut off reaches the copy through the fallback connection, and would have a quorum
-    /// with it.
+    /// Scenario: a copy of a member runs at an unlisted address. A partitioned minority reaches it through
+    /// the fallback connection, and must not form a quorum with it.
     async fn copy_runs_at_an_unlisted_address(&mut self) -> Result<(), String> {
         let (members, spare) = (self.members, self.members);
         let run = self.used_cluster(members + 1, members).await?;

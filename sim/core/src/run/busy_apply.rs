@@ -18,10 +18,10 @@ use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 125_000;
 const KEYS: u64 = 8;
-/// Exceeds the minimum TTL of every run.
+/// The TTL of the renewed leases. It exceeds the minimum TTL of every run.
 const TTL_SECS: i64 = 4;
 const TTL: Duration = Duration::from_secs(TTL_SECS.unsigned_abs());
-/// With one key per slice, the revoke takes more than twice the TTL.
+/// The duration of one apply slice. With one key per slice, the revoke takes more than twice the TTL.
 const SLICE_MS: usize = 1500;
 const DURATION: Duration = Duration::from_millis(KEYS * SLICE_MS as u64);
 
@@ -50,7 +50,8 @@ impl Run {
             join4(writes, renew(&leader, free), renew(&leader, blocked), read(&leader)).await;
         retune(Tunable::ApplySliceMs, None);
         atomic?;
-        // A keepalive that went to a deposed leader did not reach the cluster in time.
+        // Ignore the renewals if the leader changed, because keepalives sent to a deposed leader cannot renew
+        // in time.
         if self.cluster.leader() == Some((place, term)) { free.and(blocked) } else { Ok(()) }
     }
 }

@@ -29,7 +29,7 @@ impl Run {
             cluster.start(leader);
         }
         self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
-        // Another member must have the entries too.
+        // Hang the leader's WAL reads only if another data member can supply the entries.
         let hung = cluster
             .leader()
             .filter(|_| stream.happens(300_000) && cluster.data_members() > 2)

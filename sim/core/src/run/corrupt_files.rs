@@ -1,5 +1,5 @@
-//! A last phase: files that a start needs are corrupt or unreadable on several members at once. No data is
-//! lost on all of them, so every member must start again without an operator.
+//! A final phase: files needed at startup are corrupt or unreadable on several members at once. All data
+//! survives on some member, so every member must start again without an operator.
 
 use super::Run;
 use super::corruption::{KEYS, value};
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 450_000;
-/// About the number of disk operations in a start that repairs its WAL.
+/// The approximate number of disk operations in a start that repairs its WAL.
 const OPERATIONS_MAX: u64 = 150;
 /// The number of marked values in a page, rounded up.
 const VALUES_PER_PAGE: usize = 7;
@@ -39,7 +39,7 @@ impl Scenario {
 }
 
 impl Run {
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn files_are_repaired(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("corrupt files"), self.cluster.size());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
@@ -106,7 +106,7 @@ impl Run {
     /// Checks that scrubs replace corrupt files. A running member needs no peer for that, so the same file
     /// may be corrupt on all of them.
     async fn scrubs_replace_files(&self, stream: &mut Stream) -> Result<(), String> {
-        // A scrub may still wait for a read that hung in an earlier phase.
+        // Restart all members, because a scrub may still be blocked on a read that hung in an earlier phase.
         (0..self.cluster.size()).for_each(|place| self.restart(place));
         self.make_steady().await?;
         let files = [DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot, DamagedFile::Meta];

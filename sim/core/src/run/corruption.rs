@@ -1,7 +1,8 @@
 //! Corrupt values, which the members must repair without an operator.
 //!
-//! In some runs, the value files of one member rot during all the other faults. Others have a last phase in
-//! which different values are corrupt or unreadable on each member; no request may fail in that.
+//! In some runs, the value files of one member are corrupted during all the other faults. Others have a final
+//! phase in which different values are corrupt or unreadable on each member; no request may fail during that
+//! phase.
 
 use super::Run;
 use crate::check::Promise;
@@ -18,7 +19,7 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 150_000;
 const ROT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const KEYS: usize = 6;
-/// Enough to fill the write buffer of any run with a small budget.
+/// The number of extra values written. Enough to fill the write buffer of any run with a small memory budget.
 const FILLER_VALUES: usize = 12;
 
 pub(super) fn key(number: usize) -> Bytes {
@@ -59,7 +60,7 @@ impl Run {
             .await
     }
 
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn values_are_repaired(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {

@@ -188,7 +188,8 @@ fn returning_member_cancels_its_replacement() {
             let before = member.members().await;
             cluster.hold(follower);
             sleep(5 * SECOND).await;
-            // The first step cannot commit until the follower is back.
+            // Slow down the third member, so that the first step of the replacement cannot commit until the
+            // follower is back.
             let third = cluster.machine(3 - leader - follower);
             third.slow_syncs(10 * SECOND, crate::clock::simulated_now() + 5 * SECOND);
             let service = grpc::service(

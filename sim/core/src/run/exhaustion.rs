@@ -1,4 +1,4 @@
-//! A last phase: the disks or the memory budgets of all members fill up. After the documented remedy, a put
+//! A final phase: the disks or the memory budgets of all members fill up. After the documented remedy, a put
 //! must succeed.
 //!
 //! The sizes are those of a member with a 1 GiB budget and a 360 MiB volume, divided by 1024.
@@ -24,16 +24,17 @@ const RUNS_PER_MILLION: u32 = 80_000;
 const SIZES: Sizes = Sizes { memory_budget_bytes: 1024 * 1024, wal_segment_bytes: 64 * 1024 };
 const FREE_BYTES: [u64; 3] = [300 * 1024, 360 * 1024, 500 * 1024];
 const PUT_BYTES: usize = 600;
-/// At least twice as many as the index holds.
+/// The maximum number of puts with large keys. At least twice as many as the index holds.
 const LARGE_KEYS_MAX: usize = 2000;
-/// Twice as many as a disk holds after it has freed a WAL segment of the earlier phases, which can be 1 MiB.
+/// The maximum number of puts with large values. Twice as many as a disk holds after freeing a WAL segment of
+/// the earlier phases, which can be 1 MiB.
 const LARGE_VALUES_MAX: usize = 5000;
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 /// The delay before an operator or a client retries a request.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl Run {
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn remedy_frees_space(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("exhaustion"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
@@ -55,7 +56,8 @@ impl Run {
             self.restart(stream.index(size));
         }
         let _stalled = if stream.happens(500_000) { self.stalled_watch(place, first_revision) } else { None };
-        // If the last put has just filled a WAL, that becomes visible only when the deletes do not fit.
+        // Keep checking for stuck members. If the last put filled a WAL, that shows only when the deletes do
+        // not fit.
         let rescue = async {
             loop {
                 self.rescue_stuck_members(&mut rescued).await?;
@@ -109,8 +111,8 @@ impl Run {
             .broken(format!("{puts_max} puts exceeded a limit, and none was rejected for that")))
     }
 
-    /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy
-    /// is more space.
+    /// Adds disk space to members whose WAL filled up while a quorum still had space. They cannot receive the
+    /// deletes, so this is the documented remedy.
     async fn rescue_stuck_members(&self, rescued: &mut BTreeSet<usize>) -> Result<(), String> {
         let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
         sleep(CATCH_UP_TIME).await;
@@ -139,7 +141,7 @@ impl Run {
         Some(stream)
     }
 
-    /// As in docs/maintenance.md: delete, compact and disarm.
+    /// Applies the remedy from docs/maintenance.md: delete, compact and disarm.
     async fn apply_remedy(&self, place: usize) -> Result<(), String> {
         let delete = Request::DeleteRange(DeleteRangeRequest { range: everything(), prev_kv: false });
         let revision = self.must_succeed(place, delete).await?.revision;

@@ -1,5 +1,5 @@
-//! A last phase: a follower reads through a leader that is unaware of the latest write. The read may fail,
-//! but must not return stale data.
+//! A final phase: a follower reads through a leader whose commit index is behind the latest write. The read
+//! may fail, but must not return stale data.
 
 use super::Run;
 use crate::check::Promise;

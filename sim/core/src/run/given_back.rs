@@ -9,8 +9,8 @@ use crate::cluster::SNAPSHOTS;
 use madsim::time::sleep;
 use std::path::Path;
 
-/// The latest snapshot, its predecessor as a fallback, and one that was being written when a newer one
-/// arrived.
+/// The maximum number of snapshots on a disk: the latest, its predecessor as a fallback, and one that was
+/// being written when a newer one arrived.
 const SNAPSHOTS_MAX: usize = 3;
 
 impl Run {
@@ -36,7 +36,8 @@ impl Run {
         // resume.
         let snapshots = names.iter().filter(|name| name.ends_with(".snap")).count();
         let mut unnamed = self.cluster.machine(place).unnamed_files(Path::new(SNAPSHOTS));
-        // A rewritten file is in use before a manifest names it, and a new manifest needs a new entry.
+        // A rewritten file is in use before a manifest references it, and writing a new manifest requires a
+        // new log entry.
         let cannot_commit = self.cluster.leader().is_none() && self.excess(&[], false).is_some();
         if cannot_commit || names.iter().any(|name| name.ends_with(".tmp")) {
             unnamed.clear();

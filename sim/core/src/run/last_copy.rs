@@ -1,5 +1,5 @@
-//! The end of a run whose last member was salvaged, and so has no peer. It must replace files that are
-//! removed while it runs, and a lost WAL entry must cost only its own write.
+//! The final phase of a run whose only remaining member was salvaged and has no peer. The member must
+//! recreate files that are removed while it runs, and a lost WAL entry must not affect any other write.
 
 use super::Run;
 use super::corruption::{KEYS, key, value};

@@ -1,4 +1,4 @@
-//! The last phase of a run: a fault that never ends, on a minority of the members or equally on all. Clients
+//! The final phase of a run: a fault that never ends, on a minority of the members or equally on all. Clients
 //! of the healthy members must see normal latency after a bounded outage, with a bounded number of elections.
 //!
 //! The disks and links are made steady first, so that any delay is caused by the fault.
@@ -25,25 +25,27 @@ const RUNS_PER_MILLION: u32 = 250_000;
 /// The share of the remaining runs that get `WrongMtu`, which makes it as frequent as each other fault.
 const WRONG_MTU_PER_MILLION: u32 = 22_000;
 const NEVER: Duration = Duration::MAX;
-/// Longer than any run.
+/// The latency of a hung disk operation. Longer than any run.
 pub(super) const HUNG: Duration = Duration::from_secs(100_000);
 const STEADY_SYNC: Duration = Duration::from_millis(1);
 /// Requests that take longer count as an outage.
 const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 const THINK_TIME: Duration = Duration::from_millis(150);
-/// Disk operations, clock stalls and frames of the earlier phases end within this.
+/// The time within which the disk operations, clock stalls and frames of the earlier phases end.
 const QUIET: Duration = Duration::from_secs(6);
-/// More entries than the clients write during a handover.
+/// The maximum apply lag of a healthy leader. More entries than the clients write during a leadership
+/// transfer.
 const APPLY_LAG_MAX: u64 = 30;
-/// More than the clients write during a handover.
+/// The size from which a log limit counts as large. More than the clients write during a leadership transfer.
 const LARGE_LOG_BYTES: usize = 1024 * 1024;
-/// More than a run writes.
+/// The minimum quota for this phase. More than a run writes.
 const QUOTA_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// With smaller segments one write can fill several, so equal disks would not have equal work.
+/// The WAL segment size for equally slow disks. With smaller segments, one write could fill several, and the
+/// disks would get unequal work.
 const EQUAL_SEGMENT_BYTES: u64 = 8 * 1024;
-/// A supervisor gives up on a member that fails this often.
+/// The number of failures after which the supervisor stops restarting a member.
 const RESTARTS_MAX: u32 = 10;
-/// As in the gRPC transport.
+/// The interval between padded pings, as in the gRPC transport.
 const PADDED_PING_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +98,7 @@ impl Lasting {
 }
 
 impl Run {
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn majority_outlasts_a_fault(&self) -> Result<bool, String> {
         let mut stream = self.swarm.seed.stream("lasting fault");
         let Some(fault) = self.draw_lasting(&mut stream) else { return Ok(false) };
@@ -120,7 +122,8 @@ impl Run {
         let mut healthy: Vec<usize> = (0..size).collect();
         stream.shuffle(&mut healthy);
         if stream.happens(700_000) {
-            // Only a follower acts on refused connections.
+            // Usually put the fault on the leader. `RefusedConnections` goes on a follower instead, because
+            // only followers react to it.
             healthy.sort_by_key(|place| (*place == leader) != (fault == Lasting::RefusedConnections));
         }
         let broken = healthy.split_off(size - 1 - stream.index((size - 1) / 2));
@@ -153,7 +156,7 @@ impl Run {
         if last_term - term > elections_max {
             return Err(Promise::Progress.broken(format!("{what} the term went from {term} to {last_term}")));
         }
-        // Clients do not wait for a leader that cannot apply, but lease expiry does.
+        // Check the leader's apply lag, which delays lease expiry even if clients are unaffected.
         let lag = self
             .cluster
             .handle(last_leader)
@@ -215,18 +218,19 @@ impl Run {
         self.cluster.size() >= 3 && self.is_intact()
     }
 
-    /// Whether all members are intact, with room for more data.
+    /// Whether all members are intact and have capacity for more data.
     pub(super) fn is_intact(&self) -> bool {
         let size = self.cluster.size();
         // Corruption may show only at the next start.
         let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_latent())
             || (0..size).any(|place| self.cluster.is_lost(place));
-        // Shrinking can reset the common settings and leave those of single members.
+        // Check each member, because shrinking can reset the common settings but keep the per-member
+        // overrides.
         let is_usual = |knobs: Knobs| {
             knobs.quota_bytes >= QUOTA_BYTES_MIN
                 && knobs.election_timeout() == self.swarm.knobs.election_timeout()
         };
-        // Shrinking can also reset a small quota and leave its small memory budget.
+        // Shrinking can also reset a small quota but keep the small memory budget that was drawn with it.
         let has_small_budget = self.swarm.load.frees_space && self.swarm.memory_budget_bytes().is_some();
         !is_damaged
             && !has_small_budget
@@ -239,7 +243,7 @@ impl Run {
         let timeout = self.swarm.knobs.election_timeout();
         let count = u32::try_from(broken).expect("a few members");
         let handover = (timeout / 2).max(Duration::from_millis(600)) + NORMAL_LATENCY * 2;
-        // raft-rs uses this to limit the entries that a leader has proposed but not yet applied.
+        // raft-rs uses this size to limit the entries that a leader has proposed but not yet applied.
         let has_room = |knobs: Knobs| knobs.log_bytes_max.max(knobs.entry_bytes_max) >= LARGE_LOG_BYTES;
         let has_room = (0..self.cluster.size()).all(|place| has_room(self.swarm.knobs_of(place)));
         match fault {
@@ -270,8 +274,8 @@ impl Run {
         (Duration::from_secs(1) + self.swarm.knobs.election_timeout()) * 2
     }
 
-    /// Like `bounds`, with a witness. The leader waits for a data member with slow links while it keeps up,
-    /// because the alternative is one copy fewer.
+    /// Like `bounds`, for a cluster with a witness. The leader waits for a data member with slow links as
+    /// long as that member keeps up, because the data would otherwise have one copy fewer.
     fn bounds_with_witness(&self, fault: Lasting, broken: &[usize]) -> (Duration, Duration, u64) {
         let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
         let broken_data_members = broken.iter().filter(|place| **place < self.cluster.data_members()).count();
@@ -281,7 +285,7 @@ impl Run {
             Lasting::SlowWal => {
                 return (Duration::from_secs(10) + timeout * 5, Duration::ZERO, elections_max);
             }
-            // One candidate cannot split the vote.
+            // There is only one candidate, so the vote cannot split.
             Lasting::WrongMtu if self.cluster.data_members() == 2 => {
                 return (PADDED_PING_INTERVAL + self.ping_timeouts() + timeout * 2, timeout, elections_max);
             }
@@ -303,7 +307,7 @@ impl Run {
         // A preempted WAL task would be a second fault, on a member that must be healthy.
         retune(Tunable::WalPreemptionMs, None);
         sleep(QUIET).await;
-        // Members remember the latency of their last few writes.
+        // Send some writes to replace the slow samples in the members' recent write latencies.
         let now = simulated_now();
         self.outage(0, now, now + Duration::from_secs(2)).await;
         self.until(Promise::Converges, || self.diverging()).await?;

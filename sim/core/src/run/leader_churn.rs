@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The share of runs that have this phase, which is slow.
 const RUNS_PER_MILLION: u32 = 250_000;
-/// The phase would take too long with larger election timeouts.
+/// The largest election timeout for which this phase runs. Larger ones would take too long.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(1000);
 /// The time allowed to persist and replicate a TTL checkpoint.
 const RECORDS_WITHIN: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ impl Run {
         sleep(stalls_end.saturating_sub(simulated_now())).await;
         let records_after = (timeout * 5).max(timeout + Duration::from_secs(1));
         let lead_time = records_after + RECORDS_WITHIN;
-        // Longer than any leader lasts.
+        // Choose a TTL that is longer than any leader's tenure.
         let ttl_secs = lead_time.as_secs() + 2;
         let comes_off_secs = (records_after - timeout).as_secs();
         let lease = self.grant_at_rest(ttl_secs.cast_signed()).await?;

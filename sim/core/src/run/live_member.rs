@@ -1,4 +1,4 @@
-//! A last phase: a running member must not be replaced, at the request of either an operator or a second
+//! A final phase: a running member must not be replaced, at the request of either an operator or a second
 //! process with its flags.
 
 use super::Run;

@@ -1,4 +1,4 @@
-//! A last phase: the same value is corrupt on every member. Reads of it must fail with a final error, and
+//! A final phase: the same value is corrupt on every member. Reads of it must fail with a final error, and
 //! after the documented remedy a put must succeed, with all other values intact. A salvage with a backup must
 //! lose nothing, even if an index run is gone too.
 
@@ -46,7 +46,7 @@ impl Run {
         Some(file)
     }
 
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn loss_is_remedied(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("loss"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
@@ -69,11 +69,11 @@ impl Run {
             false => Request::Range(RangeRequest::of(KeyRange::One(key(LOST)))),
         };
         let is_logged = match member.request(request, false).await {
-            // A member still has it in a write buffer.
+            // A member still has the value in a write buffer.
             Ok(_) => return self.must_read(place, LOST).await.map(|()| true),
             Err(RequestError::Corrupt) => false,
-            // Its entry blocks apply, unless the leader has tried to evaluate the compare before proposing
-            // it.
+            // The transaction's entry blocks apply, unless the leader tried to evaluate the compare before
+            // proposing it.
             Err(RequestError::Timeout | RequestError::TimeoutLeaderFailed) if salvages => {
                 !self.swarm.small_sizes.contains(&SizeGroup::Compares)
                     || member.status().last_index > member.status().applied

@@ -12,11 +12,12 @@ use std::time::Duration;
 const PERMIT_EVERY: Duration = Duration::from_millis(300);
 
 impl Run {
-    /// Configures compaction on pressure and alarm clearing. Must be called before any member takes a turn.
+    /// Configures compaction on pressure and alarm clearing. Must be called before any member's main loop
+    /// runs.
     pub(super) fn start_space_features(&self) {
         retune(Tunable::CompactedRevisionMax, Some(0));
         retune(Tunable::AlarmClearMs, self.swarm.clears_alarms_soon.then_some(500));
-        // In other runs, the permission would only weaken the compaction checks.
+        // In other runs, allowing these compactions would only weaken the compaction checks.
         if !self.swarm.compacts_on_pressure || !self.swarm.load.frees_space {
             return;
         }

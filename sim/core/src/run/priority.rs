@@ -1,4 +1,4 @@
-//! A last phase: one member gets a higher `--leader-priority`. It must lead while it is healthy, and cause
+//! A final phase: one member gets a higher `--leader-priority`. It must lead while it is healthy, and cause
 //! few elections otherwise.
 
 use super::Run;

@@ -12,8 +12,8 @@ use futures_util::future::try_join_all;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Several rounds are needed, because a fault can surface between a check and a put, and a lossy link fails
-/// some of both.
+/// The number of rounds. Several are needed, because a fault can surface between a readiness check and a put,
+/// and a lossy link makes some of each fail.
 const ROUNDS: usize = 6;
 
 impl Run {
@@ -27,8 +27,8 @@ impl Run {
         try_join_all((0..self.cluster.data_members()).map(check)).await.map(drop)
     }
 
-    /// The connection that carries writes can be stuck on a large packet, while heartbeats and reads use
-    /// another one.
+    /// Checks that readiness stays accurate when a follower's forwarded writes are lost. This happens if the
+    /// connection for writes is stuck on a large packet, while heartbeats and reads use another one.
     pub(super) async fn lost_forwards_are_noticed(&self, leader: usize) -> Result<(), String> {
         let [from, to] =
             [(leader + 1) % self.cluster.data_members(), leader].map(|place| self.cluster.id(place));
@@ -40,7 +40,7 @@ impl Run {
         let (member, key, mut last) =
             (self.cluster.handle(place)?, Bytes::from(format!("ready/{place}/{:?}", simulated_now())), None);
         for _ in 0..ROUNDS {
-            // The checks of `/readyz`.
+            // Make the same checks as `/readyz`.
             member.health().can_serve().then_some(())?;
             let read = member
                 .request(Request::Range(RangeRequest::of(KeyRange::One(key.clone()))), false)

@@ -1,4 +1,4 @@
-//! The last phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The
+//! The final phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The
 //! commands run beside a live quorum, on a stale member, on two members, twice, and with an old backup, and
 //! they are killed at any step. So are `detcd restore`, `detcd convert` and an automatic rejoin.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 150_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Enough for every running member to make its log durable.
+/// The time allowed for every running member to make its log durable.
 const SETTLE: Duration = Duration::from_secs(2);
 /// The approximate number of disk operations before and after the new directory is complete.
 const OPERATIONS_MAX: [u64; 2] = [150, 20];
@@ -110,7 +110,8 @@ impl Operator {
                 probe!("join_refused_on_a_newer_member");
                 self.is_refused(place, Command::Join.into()).await?;
             }
-            // A log that ends elsewhere may hold unacknowledged entries, which the command cannot recognize.
+            // Force the join if the log ends at a different position than the recovered member's. It may hold
+            // unacknowledged entries, which the command cannot recognize.
             let is_forced = !restores
                 && !is_wiped[place]
                 && cluster.recover(place, Command::Check.into()).await != survivor_end;
@@ -151,7 +152,8 @@ impl Operator {
         self.all_serve(0, saved_keys).await
     }
 
-    /// This release must start from whatever an interrupted conversion leaves.
+    /// Runs `detcd convert` on every member. This release must be able to start after an interrupted
+    /// conversion.
     async fn converts_every_member(&mut self) -> Result<(), String> {
         let (cluster, (revision, keys)) = (self.run.cluster.clone(), self.read(0).await?);
         (0..cluster.size()).for_each(|place| _ = cluster.kill(place));

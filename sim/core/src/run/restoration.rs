@@ -113,7 +113,7 @@ impl Restored {
             self.check_saved_data(member).await?;
         }
         if swarm.raises_alarms {
-            // A backup keeps its alarms.
+            // Disarm the alarm, because a restore keeps the alarms of the backup.
             self.run.must_succeed(0, Request::Alarm(AlarmRequest::Deactivate(ALARM))).await?;
         }
         self.run.leases_end(self.ttl_secs).await?;

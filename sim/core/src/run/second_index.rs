@@ -1,4 +1,4 @@
-//! A last phase: a member needs a snapshot that does not fit in memory beside its own index, so it restarts
+//! A final phase: a member needs a snapshot that does not fit in memory beside its own index, so it restarts
 //! and fetches the state. It must catch up during writes, even if it or the leader crashes meanwhile, and
 //! must not keep restarting.
 
@@ -12,16 +12,17 @@ use detcd_engine::simulation::{Tunable, retune};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// These keys take about half of the index's memory limit.
+/// The number of large keys, which use about half of the index's memory limit.
 const KEYS: usize = 40;
 const KEY_BYTES: usize = 4000;
-/// These values fill several WAL segments.
+/// The number of values that the absent member misses. They fill several WAL segments.
 const MISSED_VALUES: usize = 40;
 const VALUE_BYTES: usize = 8000;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 const WRITES_FOR: Duration = Duration::from_secs(2);
 const CRASH_AFTER: Duration = Duration::from_millis(20);
-/// One start for the member's return and one after a crash, each followed by a planned restart.
+/// The maximum number of starts: one when the member returns and one after a crash, each followed by a
+/// planned restart.
 const STARTS_MAX: u32 = 4;
 
 impl Run {

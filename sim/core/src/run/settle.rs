@@ -16,7 +16,7 @@ const RECOVERY: (u32, Duration) = (20, Duration::from_secs(15));
 /// 500 ms fail. Either no member that can lead batches commands, or a minority stays failed and the other
 /// disks are slow enough to depose leaders.
 const SLOW_SERVICE: Duration = Duration::from_secs(60);
-/// An entry limit up to this size leaves no room for a second command.
+/// The largest entry size limit at which an entry holds only one command.
 const LONE_ENTRY_BYTES: usize = 256;
 /// A lease may outlive its TTL by this plus the election timeouts of a takeover. Each further takeover, as
 /// when a leader with a slow disk is deposed, allows the same again.
@@ -25,7 +25,7 @@ const LEASE_SLACK: Duration = Duration::from_secs(4);
 const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;
 /// The smallest snapshot section of any run (`SizeGroup::Snapshots`).
 const PIECE_BYTES: u64 = 1024;
-/// The round trip of a snapshot piece, in median delays. It allows for long tails and retransmissions.
+/// The round trip of a snapshot chunk, in median delays. It allows for long tails and retransmissions.
 const DELAYS_PER_PIECE: u64 = 10;
 /// The polling interval.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -157,7 +157,7 @@ impl Run {
         .await
     }
 
-    /// With `--auto-rejoin`, every machine that runs must become a voter again.
+    /// Describes a running machine that is not yet a voter again, as `--auto-rejoin` requires.
     fn unfinished_rejoin(&self) -> Option<String> {
         let is_voter =
             |place: &usize| self.cluster.registered_at(*place).is_some_and(|member| !member.is_learner);

@@ -1,7 +1,7 @@
-//! The only waiver of progress: the faults of a run, which are drawn independently, may add up to more than a
-//! cluster survives.
+//! Waives the progress checks if a run's independently drawn faults add up to more than the cluster can
+//! survive. This is the only progress waiver.
 //!
-//! The decision is based on the damage that the faults have done, not on the health that members report.
+//! The decision is based on the actual effects of the faults, not on the health that members report.
 
 use super::Run;
 use crate::check::Promise;
@@ -12,8 +12,8 @@ use detcd_engine::probe;
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// A wait ends early if an excess lasts this long, which is longer than a starting member waits for a repair.
-/// Stalled clients would otherwise take most of a run's time.
+/// How long an `Excess` must persist before a wait ends early. It is longer than a starting member waits for
+/// a repair. Without this limit, stalled clients would take most of a run's time.
 const LASTING_SECS: u32 = 20;
 
 /// The state of one machine after the faults.
@@ -21,14 +21,14 @@ const LASTING_SECS: u32 = 20;
 struct Remains {
     /// The machine can run and can reach the other available machines.
     is_available: bool,
-    /// The member whose complete files it has: the cluster recognizes the directory, and it needs no repair
-    /// to start.
+    /// The member whose complete data directory is on this machine. The cluster recognizes the directory, and
+    /// it needs no repair to start.
     holds: Option<MemberId>,
     /// The member that is registered on this empty machine and has never started.
     awaits: Option<MemberId>,
-    /// Some of its values are corrupt.
+    /// Whether some of the machine's values are corrupt.
     is_damaged: bool,
-    /// It runs on an old image, whose log lacks entries that it has acknowledged.
+    /// Whether the machine runs on an old disk image, whose log lacks acknowledged entries.
     has_forgotten: bool,
     log: LogEnd,
     applied: u64,
@@ -39,7 +39,8 @@ struct Remains {
 pub(super) enum Excess {
     /// Half of the voters or more are lost, down or in need of a repair.
     NoQuorum,
-    /// With a witness, the newest entries had one copy.
+    /// No available data member has a log recent enough to be elected, as when a witness cluster loses the
+    /// only copy of its newest entries.
     NewestLogLost,
     /// A corrupt value has no second copy on an available member.
     ValueLost,
@@ -51,7 +52,8 @@ pub(super) enum Excess {
 /// `is_operating` means that only an operator's change is outstanding.
 fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -> Option<Excess> {
     let available = || machines.iter().filter(|machine| machine.is_available);
-    // A strict bootstrap waits for every machine, and one that applies for a new ID does not respond.
+    // A strict bootstrap waits for every machine, and a machine that is requesting a new member ID does not
+    // respond.
     let may_found = available().filter(|at| at.holds.or(at.awaits).is_some()).count() == machines.len();
     let machine_of = |voter: &Member| {
         available().find(|at| at.holds == Some(voter.id) || may_found && at.awaits == Some(voter.id))

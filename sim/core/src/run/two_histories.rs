@@ -1,6 +1,6 @@
-//! The end of a run in which a loss was undetectable. Its history may have forked, but once all members can
-//! reach each other, at most one side serves, and a member that has contacted the other side reports the
-//! conflict.
+//! The final phase of a run with undetectable data loss. The history may have forked, but once all members
+//! can reach each other, at most one side may serve, and a member that has contacted the other side must
+//! report the conflict.
 
 use super::Run;
 use crate::check::Promise;
@@ -16,7 +16,8 @@ use madsim::time::{sleep, timeout};
 use std::path::Path;
 use std::time::Duration;
 
-/// Longer than the outage that a member with lost entries needs to get elected.
+/// How long the two sides run before the next step. Longer than a member with lost entries needs to get
+/// elected.
 const APART: Duration = Duration::from_secs(6);
 const WRITES_BEFORE_RETURN: usize = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,8 +54,8 @@ impl Run {
         places().try_for_each(|place| self.conflict_is_reported(place, read.iter().map(|(place, ..)| *place)))
     }
 
-    /// The other side writes more entries than it lacks, and the real volumes return in turn.
-    /// `check::lineage` observes the result.
+    /// Reattaches the original volumes one at a time. Before each, the forked side writes more entries than
+    /// it lost. `check::lineage` checks the result.
     async fn real_volumes_return(&self) {
         let places = || 0..self.cluster.data_members();
         for place in places() {
@@ -71,7 +72,7 @@ impl Run {
         }
     }
 
-    /// Checks that a member that cannot follow its leader leaves it and reports why, instead of lagging
+    /// Checks that a member that cannot follow its leader stops following and reports why, instead of lagging
     /// silently.
     async fn followers_keep_up(&self) -> Result<(), String> {
         let members = || {

@@ -1,9 +1,9 @@
-//! A last phase: a random walk over the whole API, on a new cluster, compared with an exact model.
+//! A final phase: a random walk over the whole API, on a new cluster, compared with an exact model.
 //!
-//! The concurrent workloads cannot know the state that a request meets, so their checkers accept most errors.
-//! Here one request runs at a time and faults come between requests, so every response has one right value.
-//! Each kind of state is carried through restarts, leader changes, snapshots and repairs, and is then read
-//! back.
+//! The concurrent workloads cannot know the state that a request observes, so their checkers accept most
+//! errors. Here one request runs at a time and faults come between requests, so every response has exactly
+//! one correct value. Each kind of state is carried through restarts, leader changes, snapshots and repairs,
+//! and is then read back.
 
 mod alarms;
 mod faults;
@@ -34,7 +34,7 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 300_000;
 const STEPS: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Only `fill_quota` reaches it.
+/// The store's quota. Only `fill_quota` reaches it.
 const QUOTA_BYTES: u64 = 128 * 1024;
 
 struct Walk {
@@ -67,7 +67,7 @@ impl Run {
     }
 }
 
-/// The log is short, so that a few requests cause checkpoints and snapshots.
+/// Configures the walk's cluster. Its log is short, so that a few requests cause checkpoints and snapshots.
 fn configure(swarm: &mut Swarm, outer: &Swarm, stream: &mut Stream) {
     swarm.small_sizes = [&outer.small_sizes[..], &[SizeGroup::Snapshots, SizeGroup::CatchUpEntries]].concat();
     // Without pre-vote, a member that returns would depose the leader during a request.
@@ -101,7 +101,7 @@ impl Walk {
             let place = self.any_member();
             self.audit(place).await?;
         }
-        // The model does not follow these.
+        // The model does not cover the remaining steps, so they run last.
         self.observe_election().await?;
         self.contend_for_lock().await?;
         self.remove_members().await
@@ -140,8 +140,9 @@ impl Walk {
         Ok(())
     }
 
-    /// Waits for the members' logs, because one that skipped a request with a snapshot could not know its
-    /// result. It does not wait for apply, so requests still meet members that lag.
+    /// Waits until every present member's log has the latest applied entry, because a member that skips a
+    /// request by installing a snapshot cannot return its result. Does not wait for apply, so requests still
+    /// reach lagging members.
     async fn wait_for_logs(&self) {
         let (cluster, deadline) = (&self.run.cluster, simulated_now() + self.run.recovery());
         let newest = cluster.agreement().newest();

@@ -1,5 +1,5 @@
-//! A last phase for a cluster with a witness: the leader is permanently lost under load, at the worst moment.
-//! Writes must resume, and no acknowledged write may be lost.
+//! A final phase for a cluster with a witness: the leader is permanently lost under load, at the worst
+//! moment. Writes must resume, and no acknowledged write may be lost.
 
 use super::Run;
 use crate::check::Promise;
@@ -21,11 +21,11 @@ enum Scenario {
     Healthy,
     /// The leader receives nothing, and reaches only the witness.
     Deaf,
-    /// The only current data member loses power during a sync, and returns.
+    /// The only up-to-date data member loses power during a sync, and restarts.
     PowerLossWhileDegraded,
-    /// An operator tries to remove the only current data member.
+    /// An operator tries to remove the only up-to-date data member.
     RemovalWhileDegraded,
-    /// The leader proposes its successor's removal, and goes down for a while.
+    /// The leader proposes removing the member that will be the next leader, and goes down for a while.
     InheritedRemoval,
 }
 
@@ -40,7 +40,7 @@ impl Scenario {
 }
 
 impl Run {
-    /// Returns whether this run has the phase.
+    /// Runs this phase if the run selects it, and returns whether it ran.
     pub(super) async fn witness_covers_a_loss(&self) -> Result<bool, String> {
         let (mut stream, cluster) = (self.swarm.seed.stream("witness loss"), &self.cluster);
         if !self.swarm.has_witness() || !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
@@ -88,7 +88,7 @@ impl Run {
         if matches!(scenario, Scenario::Healthy | Scenario::Deaf) {
             let lost_at = simulated_now();
             self.must_have(far[0], acknowledged).await?;
-            // One candidate cannot split the vote, so its first campaign must succeed.
+            // There is only one candidate, so the vote cannot split and the first campaign must succeed.
             let outage = simulated_now() - lost_at;
             if far.len() == 1 && outage > election * 5 / 2 {
                 return Err(

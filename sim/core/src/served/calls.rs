@@ -35,8 +35,8 @@ pub(crate) struct Serving {
     _end: End,
 }
 
-/// Wakes its waiters when it is dropped. It is a semaphore without permits, because that wakes them in order.
-/// A `watch` would wake them in an order that tokio draws from a counter of the process.
+/// Wakes its waiters when dropped. A semaphore without permits wakes them in order, whereas the order of a
+/// `watch` depends on a process-wide counter in tokio.
 struct End(Arc<Semaphore>);
 
 impl Drop for End {
@@ -126,7 +126,8 @@ pub async fn call(
     }
 }
 
-/// Like the real server, this bypasses tonic's service and sends the response in pieces.
+/// Serves Range without tonic's generated service, like the real server. The response is encoded in chunks,
+/// which are reassembled here and sent as one message.
 async fn range(
     service: &Service,
     request: Request<BoxMessageStream>,

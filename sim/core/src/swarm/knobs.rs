@@ -91,7 +91,7 @@ impl Knobs {
         }
     }
 
-    /// About as many commands as the log in memory holds.
+    /// Returns `--snapshot-catchup-entries`: about as many commands as the in-memory log holds.
     pub(crate) fn catch_up_entries(&self) -> u64 {
         self.log_bytes_max as u64 / 128
     }

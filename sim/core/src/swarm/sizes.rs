@@ -41,7 +41,7 @@ pub enum SizeGroup {
     ValueCache,
     /// Little WAL is retained or read at once, and members soon reject entries that they cannot apply.
     CatchUp,
-    /// Ranges of a few keys are scanned on the reader threads, and streamed in many pieces.
+    /// Ranges of a few keys are scanned on the reader threads, and streamed in many chunks.
     Ranges,
     /// Members have a memory budget (`Swarm::memory_budget_bytes`).
     Memory,
@@ -164,7 +164,8 @@ mod tests {
         }
     }
 
-    /// The debug `detcd` of a workspace-wide build has the feature, and must behave as shipped.
+    /// A workspace-wide debug build of `detcd` has the simulation feature enabled, and must still behave like
+    /// a release.
     #[test]
     fn hooks_are_inert_except_on_an_activated_thread() {
         let observe = || {

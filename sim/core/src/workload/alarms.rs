@@ -6,9 +6,11 @@ use detcd_engine::request::{Alarm, AlarmKind, AlarmRequest, Request};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// Its member ID does not exist, so it cannot be mistaken for an alarm that a member has raised.
+/// The operator's alarm. Its member ID does not exist, so it cannot be mistaken for an alarm that a member
+/// has raised.
 pub(crate) const ALARM: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(7) };
-/// Bounds the last attempts, because the cluster may have lost its quorum.
+/// The maximum number of attempts to disarm the alarm at the end, because the cluster may have lost its
+/// quorum.
 const LAST_ATTEMPTS_MAX: usize = 20;
 
 pub(crate) async fn run(mut client: Client) {

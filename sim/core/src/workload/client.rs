@@ -23,7 +23,7 @@ use std::time::Duration;
 const RETRIES_MAX: usize = 3;
 /// The interval at which a paused client polls the phase.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The second shortest timeout that a run draws.
+/// The minimum request timeout in a saturated run. It is the second shortest timeout that a run draws.
 const SATURATED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A simulated client.

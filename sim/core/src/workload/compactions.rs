@@ -14,8 +14,8 @@ use std::time::Duration;
 pub async fn run(mut client: Client) {
     let mut is_refused = false;
     while client.goes_on().await {
-        // Compactions are rare, but a client that an overloaded member rejected retries as often as the other
-        // clients. With one retry per second, they would starve it.
+        // Compactions are rare, but after a rejection by an overloaded member, retry as often as the other
+        // clients. With one retry per second, this client would starve.
         if !is_refused {
             let pause = Duration::from_millis(client.stream.within(50..1500));
             sleep(pause).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(super) const ROOT: &str = "root";
 /// The users with limited permissions.
 pub(super) const GUESTS: [&str; 2] = ["ann", "bob"];
-/// Faults end shortly after 20 s, and no workload lease may last much longer.
+/// The possible lease TTLs. Faults end shortly after 20 s, and no workload lease may last much longer.
 const LEASE_TTLS_SECS: &[i64] = &[1, 2, 5];
 
 /// The workload settings.

@@ -22,9 +22,9 @@ use tonic::Status;
 
 /// How long a client reads an Observe stream.
 const OBSERVE_FOR: Duration = Duration::from_secs(2);
-/// Acquisitions that are repeated with the same lease, per million.
+/// The share of acquisitions that are repeated with the same lease, per million.
 const REPEATS_PER_MILLION: u32 = 200_000;
-/// Holders that leave their lease to expire instead of releasing, per million.
+/// The share of holders that let their lease expire instead of releasing, per million.
 const ABANDONS_PER_MILLION: u32 = 200_000;
 
 /// Acquires the lock, writes the guarded key, and releases the lock, until the run ends.
@@ -107,7 +107,8 @@ async fn campaign(client: &mut Client, lease: LeaseId) -> Option<LeaderKey> {
     let campaign = |services: Services| services.campaign(name(Kind::Election), lease, value);
     let (_, leader) = call(client, "Campaign", writes, campaign).await?;
     probe!("election_service_won");
-    // The response has the revision at which the candidate joined, so a read bounds the one at which it won.
+    // The response has the revision at which the candidate joined. Read to get an upper bound on the revision
+    // at which it won.
     if let Some((by_revision, _)) = client.read(RangeRequest::of(KeyRange::One(key))).await {
         let elected = ServiceResult::Elected { key: leader.key.clone(), fence: leader.rev, by_revision };
         client.history.service_result(client.place, elected);

@@ -48,7 +48,7 @@ fn grant_role((user, role): (&str, &str)) -> AuthChange {
     AuthChange::UserGrantRole { user: user.to_owned(), role: role.to_owned() }
 }
 
-/// `granted` are the permissions that were granted so far, each with its role.
+/// Draws an auth change. `granted` holds the permissions granted so far, each with its role.
 fn draw(client: &mut Client, granted: &mut Vec<(String, Permission)>) -> AuthChange {
     let (user, role) = (client.stream.pick(&GUESTS), client.stream.pick(&ROLES).to_owned());
     match client.stream.index(26) {

@@ -1,10 +1,10 @@
-//! The only waiver of safety: a loss that no protocol can detect
-//! (docs/disaster-recovery.md#volumes-and-disk-images).
+//! Waives the safety checks after data loss that no protocol can detect
+//! (docs/disaster-recovery.md#volumes-and-disk-images). This is the only safety waiver.
 //!
-//! A member that starts from another volume than its last one is *unaware* of what it has forgotten, until a
-//! leader proves the loss or brings it up to date. If it breaks one of its forgotten promises meanwhile, the
-//! history may fork. Every invariant holds up to that moment, and in every run that has no such moment.
-//! `proof_of_loss` keeps a member from staying unaware by ignoring a proof.
+//! A member that starts from a different volume than before has undetected data loss, until a leader reveals
+//! the loss or brings the member up to date. If it contradicts a lost vote or acknowledgement meanwhile, the
+//! history may fork. Every invariant holds up to that point, and in every run where this never happens.
+//! `proof_of_loss` checks that a member does not ignore evidence of its loss.
 
 use super::{Inner, Raft};
 use crate::check::Promise;
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The term and the index of a log's last entry, which compare as in an election.
+/// The term and index of a log's last entry. Tuple order matches Raft's log comparison in elections.
 pub(crate) type LogEnd = (u64, u64);
 
 /// The data directory of one process.
@@ -27,9 +27,9 @@ pub(crate) struct Directory {
     pub(crate) volume: VolumeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) is_damaged: bool,
-    /// Unlike `is_damaged`, it does not count exchanged volumes.
+    /// Whether a fault has corrupted a file. Unlike `is_damaged`, this excludes exchanged volumes.
     pub(crate) has_corrupt_files: bool,
-    /// `Raft::frames` when it was opened.
+    /// The value of `Raft::frames` when the directory was opened.
     pub(crate) opened_at: u64,
 }
 
@@ -39,16 +39,17 @@ pub(super) struct Forgetting {
     volumes: BTreeMap<MemberId, VolumeId>,
     /// The incarnation of each member's first directory, and any others that a log entry names.
     pub(super) incarnations: BTreeMap<MemberId, BTreeSet<Incarnation>>,
-    /// The unaware members, each with the highest term in which it had sent a vote or an acknowledgement.
+    /// Members with undetected data loss, mapped to the highest term in which each sent a vote or
+    /// acknowledgement.
     unaware: BTreeMap<MemberId, u64>,
-    /// Members that have ever exited because a leader proved a loss.
+    /// Members that have ever exited because a leader's message revealed their data loss.
     proven: BTreeSet<MemberId>,
     /// The newest entry that each member has acknowledged in that entry's term. It may have been committed.
     promised: BTreeMap<MemberId, LogEnd>,
-    /// The candidate's log end, by candidate and term.
+    /// The last log position in each vote request, by candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
-    /// The log end in the latest vote or pre-vote request of each member's current process since its last
-    /// promise.
+    /// The last log position in each member's latest vote or pre-vote request. Cleared when the member
+    /// restarts or its entry in `promised` is updated.
     offered: BTreeMap<MemberId, LogEnd>,
     /// The member whose directory predates the cluster's restore, if any.
     survivor: Option<MemberId>,
@@ -60,13 +61,13 @@ pub(super) struct Forgetting {
 }
 
 impl Raft {
-    /// Returns the reason for the safety waiver, if a forgotten promise was broken. No checks run after that.
+    /// Returns the reason for the safety waiver, if there is one. No checks run after a waiver.
     pub(crate) fn waiver(&self) -> Option<String> {
         self.with(|inner| inner.forgetting.waiver.clone())
     }
 
-    /// Marks `member` as having a directory from before the restore. Only members unknown to it can vote for
-    /// it.
+    /// Marks `member` as having a data directory from before the restore. Only members that it does not know
+    /// can vote for it.
     pub(crate) fn survives(&self, member: MemberId) {
         self.with(|inner| inner.forgetting.survivor = Some(member));
     }
@@ -90,8 +91,8 @@ impl Raft {
         self.with(|inner| Arc::clone(&inner.forgetting.waived)).notified().await;
     }
 
-    /// Records that a member has exited because its WAL lacks entries, which makes it aware of the loss.
-    /// Returns whether it can have lost any.
+    /// Records that a member has detected missing WAL entries and exited. Returns whether it was tracked as
+    /// having undetected data loss.
     pub(crate) fn has_recorded_loss(&self, member: MemberId) -> bool {
         self.with(|inner| {
             probe!("old_image_noticed");
@@ -106,8 +107,8 @@ impl Raft {
         self.with(|inner| member.is_some_and(|member| is_among(&inner.forgetting, member)))
     }
 
-    /// Returns the log end that a member can be elected with. A leader may have committed entries that never
-    /// reached its own disk.
+    /// Returns the last log position that a member can campaign with. It can be below the member's commit
+    /// index, because a leader may commit entries that never reach its own disk.
     pub(crate) fn electable_log(&self, member: MemberId) -> LogEnd {
         let offered = self.with(|inner| inner.forgetting.offered.get(&member).copied());
         offered.into_iter().fold(self.promised_log(member), LogEnd::min)
@@ -117,7 +118,7 @@ impl Raft {
         self.with(|inner| inner.forgetting.promised.get(&member).copied().unwrap_or_default())
     }
 
-    /// Whether an unaware member campaigns with a shorter log than it has acknowledged.
+    /// Whether a member with undetected data loss campaigns with a shorter log than it has acknowledged.
     pub(crate) fn has_shortened_log(&self, member: MemberId) -> bool {
         self.with(|inner| inner.forgetting.is_unaware(member))
             && self.electable_log(member) < self.promised_log(member)
@@ -128,7 +129,8 @@ impl Raft {
         self.with(|inner| inner.forgetting.recorded_incarnation(member))
     }
 
-    /// Returns the recorded incarnation, or else those that an unapplied entry may name.
+    /// Returns the member's recorded incarnation or, if there is none, those that an unapplied entry may
+    /// contain.
     pub(crate) fn expected_incarnations(&self, member: MemberId) -> BTreeSet<Incarnation> {
         match self.recorded_incarnation(member) {
             Some(recorded) => [recorded].into(),
@@ -138,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// Records the directory of a new process, on its first turn.
+    /// Records the directory of a new process, on its first loop iteration.
     pub(crate) fn opens(&self, member: MemberId, directory: Directory) {
         self.with(|inner| {
             let Forgetting { volumes, incarnations, unaware, offered, .. } = &mut inner.forgetting;
@@ -150,7 +152,8 @@ impl Raft {
         });
     }
 
-    /// Runs before the other checks of a turn, and returns whether they apply.
+    /// Updates the loss tracking for one main loop iteration, and returns whether the other checks should
+    /// run.
     ///
     /// # Panics
     /// Panics if a member with a replaced directory follows a leader, although all its peers knew the old
@@ -165,7 +168,8 @@ impl Raft {
             let all = &mut inner.forgetting;
             if status.is_leader {
                 all.leads(member, status, inner.entries.contains_key(&(status.committed, status.term)));
-                // The vote of an unaware member for itself counts from now on.
+                // The self-vote of a member with undetected data loss counts only once it has won the
+                // election.
                 if all.candidacies.contains_key(&(member, status.term)) {
                     inner.votes.entry((member, status.term)).or_insert(member);
                     inner.sent.insert(member, status.term);
@@ -225,12 +229,13 @@ impl Forgetting {
 }
 
 impl Inner {
-    /// Runs before the other checks of a frame, and returns whether they apply.
+    /// Updates the loss tracking for an outgoing frame, and returns whether the other checks should run.
     pub(super) fn admits_frame(&mut self, message: &PeerMessage) -> bool {
         let (from, all) = (message.from, &mut self.forgetting);
         all.frames += 1;
-        // A survivor expects the directories of the cluster before the restore.
-        // A claim is addressed to whichever directory has sent a message.
+        // Skip frames that do not show which incarnation the cluster has recorded. A member from before a
+        // restore expects the old cluster's incarnations, and a `Claim` is addressed to the incarnation of
+        // any sender.
         if all.survivor != Some(from) && !message.body.is_claim() {
             all.addressed.insert((message.to, message.to_incarnation), all.frames);
         }
@@ -249,7 +254,7 @@ impl Inner {
             _ if raft.reject => false,
             RaftMessageKind::Vote => {
                 all.candidacies.insert((from, raft.term), (raft.log_term, raft.index));
-                // Its vote for itself counts only if it wins.
+                // With undetected data loss, a candidate's self-vote counts only if it wins.
                 return spoken.is_none() && all.waiver.is_none();
             }
             RaftMessageKind::VoteResponse if all.survivor == Some(message.to) => true,

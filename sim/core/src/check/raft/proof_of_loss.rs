@@ -1,7 +1,8 @@
-//! I28: decides from the messages that a process receives whether it must know that it lacks entries.
+//! I28: determines from a process's incoming messages whether it must have detected missing log entries.
 //!
-//! A leader's heartbeat commits only entries that its receiver has acknowledged. If the process ignored such
-//! a proof, `forgetting` would consider the loss undetectable and waive the remaining checks.
+//! A heartbeat's commit index covers only entries that the receiver has acknowledged, so an index beyond its
+//! log is evidence of data loss. If the process ignored that evidence, `forgetting` would consider the loss
+//! undetectable and waive the remaining checks.
 
 use detcd_engine::engine::Status;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -12,7 +13,7 @@ use detcd_engine::raft::RaftMessageKind;
 /// The relevant messages that one process has received.
 #[derive(Debug, Default)]
 pub(crate) struct Received {
-    /// The sender, the term and the commit index of each heartbeat in this turn.
+    /// The sender, the term and the commit index of each heartbeat in this loop iteration.
     heartbeats: Vec<(MemberId, u64, u64)>,
     /// The member was notified of its removal and has left Raft.
     is_told_of_removal: bool,
@@ -30,7 +31,8 @@ impl Received {
         }
     }
 
-    /// Ends a turn. Returns a commit index beyond the end of the log, if one of `members` has sent one.
+    /// Ends a loop iteration. Returns a commit index beyond the end of the log, if one of `members` has sent
+    /// one.
     pub(crate) fn take_proof(&mut self, status: &Status, members: impl Fn() -> Vec<Member>) -> Option<u64> {
         let is_proof = |(from, term, commit): &(MemberId, u64, u64)| {
             *term >= status.term && *commit > status.last_index && members().iter().any(|it| it.id == *from)

@@ -27,14 +27,14 @@ impl<T> CheckedTransport<T> {
         CheckedTransport { inner, raft, disk: None, is_planned_restart: false }
     }
 
-    /// Also checks that the member repairs only faults of this disk or its memory.
-    /// Otherwise repairs would hide bugs of its storage.
+    /// Also checks that the member requests a repair only after a fault of `disk` or of its memory. Otherwise
+    /// repairs would hide storage bugs.
     pub(crate) fn with_disk(self, disk: Machine) -> CheckedTransport<T> {
         CheckedTransport { disk: Some(disk), ..self }
     }
 
-    /// After a planned restart, the member may fetch a peer's state without a fault, but no values or
-    /// entries.
+    /// Marks the boot as a planned restart, after which the member may fetch a peer's state without a fault,
+    /// but no values or entries.
     pub(crate) fn with_planned_restart(self, is_planned_restart: bool) -> CheckedTransport<T> {
         CheckedTransport { is_planned_restart, ..self }
     }

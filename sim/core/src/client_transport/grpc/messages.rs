@@ -4,7 +4,7 @@ use super::super::CallMetadata;
 use prost::Message;
 use tonic::metadata::MetadataValue;
 
-/// A request with its metadata.
+/// Builds a request from a message and its metadata.
 pub(super) fn with_metadata<T>(message: T, metadata: &CallMetadata) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     if metadata.require_leader {
@@ -16,7 +16,7 @@ pub(super) fn with_metadata<T>(message: T, metadata: &CallMetadata) -> tonic::Re
     request
 }
 
-/// A message, encoded and decoded.
+/// Encodes a message and decodes it again.
 pub(super) fn encoded_and_decoded<M: Message + Default>(message: M) -> M {
     M::decode(message.encode_to_vec().as_slice()).expect("what was just encoded")
 }

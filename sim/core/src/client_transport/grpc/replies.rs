@@ -19,7 +19,7 @@ pub(super) struct Headers {
 }
 
 impl Headers {
-    /// A reply with its header's revision and term.
+    /// Builds a reply with the revision and term from `header`.
     pub(super) fn reply(self, header: Option<pb::ResponseHeader>, response: Response) -> Reply {
         let (revision, term) = self.read(header);
         Reply { revision, term, response }

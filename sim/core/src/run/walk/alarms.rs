@@ -1,4 +1,5 @@
-//! The walk's alarms. An operator's alarm stays until it is disarmed, and a member's clears once there is room.
+//! Alarms in the random walk. An operator's alarm stays until it is disarmed. An alarm that a member raised
+//! clears itself once space is available.
 
 use super::store::Outcome;
 use super::{QUOTA_BYTES, Walk, require_equal};
@@ -32,14 +33,15 @@ impl Walk {
         let place = self.any_member();
         self.alarms.insert(alarm);
         self.wait_until_ready().await?;
-        // An alarm that is raised through the plain handle would count as the member's own.
+        // Authenticate as an operator, because an alarm raised through the plain handle would count as the
+        // member's own.
         let member = self.run.cluster.handle(place).expect("it is present");
         let operator = member.on_behalf_of(Proof::Certificate("root".into()));
         let result = operator.request(Request::Alarm(AlarmRequest::Activate(alarm)), false).await;
         require_equal(alarm, result.map(drop), Ok(()))
     }
 
-    /// The next put must succeed, even at a member that has yet to apply this.
+    /// Disarms an alarm and checks the next put, even on a member that has not applied the disarm yet.
     async fn disarm(&mut self, alarm: Alarm) -> Result<(), String> {
         let place = self.any_member();
         self.alarms.remove(&alarm);
@@ -75,7 +77,7 @@ impl Walk {
         }
         let delete = DeleteRangeRequest { range: KeyRange::One(key), prev_kv: false };
         self.apply(Request::DeleteRange(delete)).await?;
-        // The padding makes a checkpoint due, which must record who raised the alarm.
+        // Pad the log to trigger a checkpoint, which must record who raised the alarm.
         for _ in 0..self.stream.pick(&[0, 40]) {
             self.pad_log().await?;
         }

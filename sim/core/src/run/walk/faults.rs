@@ -1,4 +1,4 @@
-//! The faults between the walk's requests. Each ends with a cluster that serves again.
+//! Faults injected between the requests of the random walk. The cluster is available again after each.
 
 use super::Walk;
 use crate::check::Promise;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// About the number of disk operations in a start that fetches the state from a peer.
+/// The approximate number of disk operations in a start that fetches the state from a peer.
 const REPAIR_OPERATIONS_MAX: u64 = 150;
 
 impl Walk {
@@ -34,7 +34,7 @@ impl Walk {
         self.wait_until_ready().await
     }
 
-    /// A follower misses some requests, and often needs a snapshot afterwards.
+    /// Makes a follower miss some requests, so that it often needs a snapshot afterwards.
     pub(super) async fn let_a_follower_lag(&mut self) -> Result<(), String> {
         let place = self.any_follower();
         let (network, absent) = (self.run.cluster.network().clone(), self.run.cluster.id(place));
@@ -48,7 +48,7 @@ impl Walk {
         self.audit(place).await
     }
 
-    /// A follower's file is corrupted while it is down, and it loses power repeatedly during the repair.
+    /// Corrupts a file of a stopped follower, and cuts its power repeatedly during the repair.
     pub(super) async fn corrupt_a_follower(&mut self) -> Result<(), String> {
         let (place, cluster) = (self.any_follower(), self.run.cluster.clone());
         cluster.abort(place);
@@ -66,13 +66,15 @@ impl Walk {
             cluster.kill(place);
         }
         cluster.start(place);
-        // A member that has lost the end of its WAL restarts once more, after the leader has told it so.
+        // Wait, because a member that has lost the end of its WAL restarts again when the leader reveals the
+        // loss.
         sleep(self.run.swarm.knobs.election_timeout()).await;
         self.wait_until_ready().await?;
         self.audit(place).await
     }
 
-    /// No member can help another, so each must start from its older manifest and the WAL.
+    /// Corrupts the newest manifest of every member. No peer can repair it, so each member must start from
+    /// its older manifest and the WAL.
     pub(super) async fn corrupt_newest_manifests(&mut self) -> Result<(), String> {
         let cluster = self.run.cluster.clone();
         let manifests = |place: &usize| {
@@ -81,7 +83,8 @@ impl Walk {
                 names.into_iter().filter(|name| Path::new(name).extension() == Some("snap".as_ref())),
             )
         };
-        // The WAL does not lead from an earlier manifest to one that was received.
+        // Wait for two new local manifests, because WAL replay cannot bridge the gap before a snapshot
+        // received from a peer.
         self.wait_for_logs().await;
         let earlier = BTreeSet::from_iter(self.present.iter().flat_map(manifests));
         let has_two_new =
@@ -108,7 +111,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Appends an entry that changes nothing and passes a NOSPACE alarm.
+    /// Appends a no-op entry that is accepted even during a NOSPACE alarm.
     pub(super) async fn pad_log(&mut self) -> Result<(), String> {
         let delete = DeleteRangeRequest { range: prefix(&[b'z'; 500]), prev_kv: false };
         self.apply(Request::DeleteRange(delete)).await

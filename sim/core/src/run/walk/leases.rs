@@ -1,4 +1,4 @@
-//! The walk's short leases, whose expiry is a step of the model.
+//! Short leases in the random walk. Their expiry is a step of the model.
 
 use super::store::{LONG_TTL_SECS, Outcome};
 use super::{Walk, require_equal};
@@ -13,18 +13,18 @@ use madsim::time::sleep;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// `draw_request` does not use this ID.
+/// The ID of the short lease. `draw_request` does not use it.
 const LEASE: LeaseId = LeaseId(9);
-/// A lease of this TTL is checkpointed after six seconds, and again after seven.
+/// The TTL of the renewed lease. It is checkpointed after six seconds, and again after seven.
 const RENEWED_TTL: Duration = Duration::from_secs(8);
 const EXPIRING_TTL: Duration = Duration::from_secs(2);
-/// Too fast for a leader to hand over.
+/// The latency of a slow sync. It is too short to trigger a leadership transfer.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
-/// Shorter than an election timeout.
+/// How long commits are stalled. Shorter than an election timeout.
 const COMMIT_STALL: Duration = Duration::from_millis(500);
 
 impl Walk {
-    /// Renews a lease at any time before it is due, while the leader changes.
+    /// Renews a lease at random times before it expires, while the leader changes.
     pub(super) async fn keep_lease_alive(&mut self) -> Result<(), String> {
         let mut renewed_at = self.grant_short_lease(RENEWED_TTL).await?;
         for _ in 0..2 {
@@ -54,8 +54,8 @@ impl Walk {
         self.apply(Request::LeaseRevoke(LEASE)).await
     }
 
-    /// Requests for a lease enter the log just before it is due, and are committed only afterwards. Their
-    /// results must fit some position of the expiry among them.
+    /// Sends lease requests that are appended just before the lease expires and committed afterwards. Their
+    /// results must be consistent with some ordering of the expiry among them.
     pub(super) async fn race_with_expiry(&mut self) -> Result<(), String> {
         let granted_at = self.grant_short_lease(EXPIRING_TTL).await?;
         let (leader, count) = (self.leader(), self.stream.within(1..4));
@@ -91,7 +91,7 @@ impl Walk {
         self.apply(Request::LeaseRevoke(LEASE)).await
     }
 
-    /// Returns the time from which the TTL counts at the earliest.
+    /// Grants the short lease, and returns the earliest time at which its TTL can have started.
     async fn grant_short_lease(&mut self, ttl: Duration) -> Result<Duration, String> {
         let sent_at = simulated_now();
         let ttl_secs = ttl.as_secs().cast_signed();

@@ -1,4 +1,4 @@
-//! The walk's membership changes.
+//! Membership changes in the random walk.
 
 use super::{Walk, require_equal};
 use crate::check::Promise;
@@ -10,7 +10,8 @@ use madsim::time::{sleep, timeout};
 use std::time::Duration;
 
 const UNKNOWN: MemberId = MemberId(0x1234);
-/// Long enough for a power failure to fall between any two steps of a commit.
+/// The sync latency during a removal. Long enough for a power failure to fall between any two steps of a
+/// commit.
 const SLOW_SYNC: Duration = Duration::from_millis(40);
 /// The strict reconfiguration check requires members that have been connected for this long.
 const CONNECTED_FOR: Duration = Duration::from_secs(5);
@@ -26,7 +27,8 @@ impl Walk {
             2 => (MembershipChange::Promote(id), RequestError::MemberNotLearner),
             _ => (MembershipChange::Promote(UNKNOWN), RequestError::MemberNotFound),
         };
-        // As in etcd, the leader checks a member's progress before it checks that it is a learner.
+        // Wait for convergence. As in etcd, the leader checks a member's progress before it checks that the
+        // member is a learner.
         self.run.until(Promise::Converges, || self.run.diverging()).await?;
         sleep(self.run.swarm.knobs.election_timeout()).await;
         let place = self.any_member();

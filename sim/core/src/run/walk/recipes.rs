@@ -1,4 +1,5 @@
-//! The walk's locks and elections. No call has a timeout here, so a waiter that misses its turn is noticed.
+//! Locks and elections in the random walk. Individual calls have no timeout, so a waiter that misses its
+//! wakeup is detected.
 
 use super::store::LONG_TTL_SECS;
 use super::{Walk, require_equal};
@@ -17,11 +18,11 @@ use std::time::Duration;
 
 const ROUNDS: usize = 3;
 const HOLD: Duration = Duration::from_millis(5);
-/// Longer than a delete and a new claim take.
+/// How long a member is paused. Longer than it takes to delete a lock key and create it again.
 const PAUSE_MS: u64 = 60;
 
 impl Walk {
-    /// An observer reports every value of successive leaders, even if it starts to watch late.
+    /// Checks that an observer reports every value of successive leaders, even if its watch starts late.
     pub(super) async fn observe_election(&mut self) -> Result<(), String> {
         let (observed_at, elected_at) = (self.any_member(), self.leader());
         let delay = Duration::from_millis(self.stream.within(0..3 * PAUSE_MS));
@@ -31,7 +32,7 @@ impl Walk {
             let (mut observer, mut found) = (Observer::new(member(observed_at), b"seat", false), Vec::new());
             while found.last() != values.last() {
                 let mut next = pin!(observer.next());
-                // The task is not scheduled for a while after it has sent its first read.
+                // Simulate a task that is not scheduled for a while after sending its first read.
                 if found.is_empty() {
                     assert!(next.as_mut().now_or_never().is_none(), "the election has no leader yet");
                     sleep(delay).await;
@@ -71,7 +72,8 @@ impl Walk {
             let (place, other) = (stream.pick(&self.present), stream.pick(&self.present));
             let (is_repeated, hold, patience) =
                 (stream.happens(300_000), stream.delay(HOLD), stream.delay(HOLD));
-            // The client gives up its claim and makes a new one, before the first call's member notices.
+            // The client deletes its lock key and locks again, before the member serving the first call
+            // notices.
             let repeat = async {
                 if !is_repeated {
                     return Ok(());
@@ -86,7 +88,7 @@ impl Walk {
         Ok(())
     }
 
-    /// `may_be_lost` says that another call may delete the claim.
+    /// Acquires, checks and releases the lock. `may_be_lost` is true if another call may delete the lock key.
     async fn hold_lock(
         &self,
         place: usize,

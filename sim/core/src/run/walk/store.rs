@@ -1,4 +1,4 @@
-//! The walk's requests for keys and leases, and their expected results.
+//! Key and lease requests in the random walk, and their expected results.
 
 use super::{Walk, require_equal};
 use crate::check::conversion;
@@ -16,7 +16,7 @@ use detcd_proptests::reference::{self, Answer, Found, Refusal, Write};
 use detcd_proptests::translate;
 use std::collections::BTreeSet;
 
-/// Longer than a walk.
+/// A lease TTL that outlasts the walk.
 pub(super) const LONG_TTL_SECS: i64 = 3600;
 
 /// A response in the model's terms. Each success has its revision.
@@ -93,7 +93,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Draws a well-formed request, which the present state may make fail.
+    /// Draws a well-formed request, which may still fail in the current state.
     pub(super) fn draw_request(&mut self) -> Request {
         let (revision, lease) = (self.model.store.revision(), LeaseId(self.stream.pick(&[1, 2, -3])));
         match self.stream.index(16) {
@@ -125,7 +125,7 @@ impl Walk {
         put
     }
 
-    /// Skips serializable transactions, such as empty ones, because they may see an older state.
+    /// Draws a transaction. Skips serializable ones, such as empty ones, because they may see a stale state.
     fn draw_txn(&mut self) -> Request {
         loop {
             let txn = txn::check(txns::draw(&mut self.client, self.model.store.revision(), 0), 128);

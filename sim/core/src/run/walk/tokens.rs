@@ -1,4 +1,5 @@
-//! The walk's user, who logs in and changes its password. No member may accept a token that this revoked.
+//! Logins and password changes in the random walk. No member may accept a token that a password change has
+//! revoked.
 
 use super::{Walk, require_equal};
 use crate::check::Promise;
@@ -19,7 +20,7 @@ pub(super) struct Tokens {
 }
 
 impl Walk {
-    /// The walk's other requests bypass auth.
+    /// Adds the user and enables auth. The walk's other requests bypass auth.
     pub(super) async fn enable_auth(&mut self) -> Result<(), String> {
         let password = self.stream.any().to_string();
         for change in [
@@ -30,7 +31,8 @@ impl Walk {
             self.send_valid(0, Request::Auth(AuthRequest::Change(change))).await?;
         }
         self.tokens = Some(Tokens { password, ..Tokens::default() });
-        // As in etcd, a member that has not applied this yet would forward writes without a user.
+        // Wait for all members, because, as in etcd, one that has not enabled auth yet would forward writes
+        // without a user.
         self.wait_until_ready().await
     }
 
@@ -56,7 +58,8 @@ impl Walk {
         Ok(())
     }
 
-    /// The member must have applied every password change. It may reject valid tokens, which a restart drops.
+    /// Checks that a member rejects revoked tokens. It must have applied every password change. It may also
+    /// reject valid tokens, because a restart drops them.
     pub(super) async fn audit_tokens(&self, place: usize) -> Result<(), String> {
         for token in self.tokens.iter().flat_map(|tokens| tokens.revoked.iter().rev().take(AUDITED_MAX)) {
             let result = self.read_with(place, token).await;

@@ -1,5 +1,5 @@
-//! The walk's watches. They share one member and one range but not their options, because a member encodes an
-//! event once for all its watchers.
+//! Watches in the random walk. They use the same member and range with different options, because a member
+//! encodes an event once for all its watchers.
 
 use super::{Walk, require_equal};
 use crate::check::Promise;
@@ -15,7 +15,7 @@ use madsim::time::{sleep, timeout};
 use server_sim::handle::WatchStream;
 use std::time::Duration;
 
-/// Five such values exceed the small fragment size.
+/// The size of a value. Five such values exceed the small fragment size.
 const VALUE_BYTES: usize = 1000;
 const CREATED_WITHIN: Duration = Duration::from_millis(20);
 
