@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn input_that_is_slow_once_passes() {
+    fn transiently_slow_input_passes() {
         static WAS_SLOW: AtomicBool = AtomicBool::new(false);
         bounded(b"few", |_| {
             if !WAS_SLOW.swap(true, Ordering::SeqCst) {

@@ -130,7 +130,7 @@ fn txn_with_nested_single_compare_or_range_txns() {
 
 /// The number of transactions doubles at each level, to the greatest depth that fits in a megabyte.
 #[test]
-fn txn_that_branches_at_every_level() {
+fn txn_with_branches_at_every_level() {
     let txn = tree(16, 1, &compare());
     assert!(txn.len() < INPUT_BYTES_MAX, "{} bytes", txn.len());
     run("txn_parse", &[&[AS_IT_IS], &txn[..]].concat());
@@ -138,7 +138,7 @@ fn txn_that_branches_at_every_level() {
 
 /// Three levels of 40-item lists, each within the operation budget that its parent leaves.
 #[test]
-fn txn_that_is_wide_at_every_level() {
+fn txn_with_many_operations_at_every_level() {
     let mut serial = 0_u32;
     let mut leaf = || {
         let ops = (0..40).map(|_| {
@@ -415,7 +415,7 @@ fn key_with_oversized_algorithm_oid() {
 
 /// Any client can sign a leaf with the key of its own certificate, and the leaf's policies are checked first.
 #[test]
-fn leaf_that_requires_one_of_many_policies() {
+fn leaf_with_many_required_policies() {
     let policy = |number: u16| sequence(&[&der(0x06, &[1 + (number >> 7) as u8, number as u8 & 0x7f])]);
     let policies = der(0x30, &(0..8000).flat_map(policy).collect::<Vec<u8>>());
     let leaf = Fields::new("leaf", 2, "client").with(32, &policies).with(36, b"\x30\x03\x80\x01\x00");

@@ -35,7 +35,7 @@ proptest! {
     }
 
     #[test]
-    fn range_is_empty_iff_it_can_contain_no_key(keys in strategies::key_ranges()) {
+    fn is_empty_matches_key_membership(keys in strategies::key_ranges()) {
         let is_empty = translate::key_range(&keys).is_empty();
         // Its first key is in every range that any key is in.
         prop_assert_eq!(is_empty, !keys.contains(&keys.key));

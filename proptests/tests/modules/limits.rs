@@ -99,7 +99,7 @@ proptest! {
     #![proptest_config(cases(32))]
 
     #[test]
-    fn fields_of_any_length_are_read_back(writes in vec(writes(), 1..40)) {
+    fn fields_of_any_length_round_trip(writes in vec(writes(), 1..40)) {
         let mut member = SingleMember::new(|config| config.request_bytes_max = REQUEST_BYTES_MAX);
         for (number, write) in writes.into_iter().enumerate() {
             for request in write.requests(number) {
@@ -116,7 +116,7 @@ proptest! {
 
 #[test]
 #[ignore = "needs 20 GB of memory; `.ci/nightly last_copy` runs it"]
-fn the_largest_value_is_read_back() {
+fn largest_value_round_trips() {
     const LIMIT_BYTES: usize = 2016 << 20;
     let mut member =
         SingleMember::new(|config| (config.request_bytes_max, config.quota_bytes) = (4 << 30, 1 << 40));

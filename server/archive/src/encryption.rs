@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_recipient_can_decrypt_and_no_other_key() {
+    fn all_and_only_recipients_can_decrypt() {
         let keys = [(); 3].map(|()| generate_key());
         let recipients = Recipients::parse(&format!("{}, {}", keys[0].1, keys[1].1)).expect("they are valid");
         for length in [0, 1, 65_536, 65_537, 200_000] {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_do_not_repeat_a_key() {
+    fn errors_omit_key_material() {
         let (file, recipient) = generate_key();
         let secret = file.lines().last().expect("it has a key");
         let errors = [Recipients::parse(secret).err(), Identities::parse(&format!("{secret}x")).err()];

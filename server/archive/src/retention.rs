@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_flag_shortens_the_stored_retention() {
+    fn stored_retention_is_shortened_only_by_flag() {
         assert_eq!(resolve(None, 0, (None, None, false)), Some((24, 0)));
         assert_eq!(resolve(None, 0, (None, Some(3), false)), Some((0, 3)));
         assert_eq!(resolve(Some((168, 5)), 1, (None, None, true)), Some((168, 5)));

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn every_formatted_time_is_parsed_back() {
+    fn formatted_times_round_trip() {
         let mut random = detcd_engine::random::Random::new(1);
         for _ in 0..1000 {
             let zone =

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_one_clock_is_ignored() {
+    fn single_clock_step_is_ignored() {
         let right = Some(0);
         check(0, &[(0, 0, right, right), (1, DAY_MS, right, right), (9000, -DAY_MS, right, right)]);
         check(0, &[(0, 0, right, right), (1, 0, Some(DAY_MS), right)]);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_both_clocks_is_accepted_only_if_it_lasts() {
+    fn step_of_both_clocks_is_accepted_only_if_persistent() {
         for (right, ahead) in [(Some(0), Some(DAY_MS)), (None, None)] {
             check(0, &[(0, 0, right, Some(0)), (1, DAY_MS, ahead, None), (4, 0, right, Some(0))]);
             let lasting =

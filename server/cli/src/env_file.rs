@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_read_as_systemd_reads_them_or_rejected() {
+    fn variables_are_parsed_like_systemd_or_rejected() {
         for (text, expected) in [
             ("\u{feff}ETCD_A=x=y\r\n# ETCD_A=z\n;ETCD_A=z\nPATH=$PATH", Some("x=y")),
             ("ETCD_A=old\n  ETCD_A = \"a b\" ", Some("a b")),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn hashing_has_the_priority_of_the_process() {
+    fn hashing_runs_at_process_priority() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
         let (passwords, (sender, found)) = (bcrypt(), mpsc::channel());
         passwords.run(Box::new(move || sender.send(niceness()).unwrap())).unwrap();

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_answer_needs_an_authoritative_or_recursive_server() {
+    fn empty_answer_requires_authoritative_or_recursive_server() {
         let name = Name::new("a.test").unwrap();
         let flags = [PacketFlag::RESPONSE, PacketFlag::AUTHORITATIVE_ANSWER, PacketFlag::RECURSION_AVAILABLE];
         let is_accepted = flags.map(|flag| {

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_spelling_of_the_host_may_differ() {
+    async fn urls_may_differ_only_in_host_spelling() {
         let urls = |list: &str| list.split(',').map(|text| Url::parse(text).unwrap()).collect::<Vec<_>>();
         for (other, expected) in [
             ("unix://a,http://localhost:1", true),

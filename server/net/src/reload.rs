@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_read_is_retried_although_the_file_is_unchanged() {
+    fn failed_read_is_retried_without_file_change() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let results = Mutex::new([Ok(1), Err("permission denied"), Ok(2)].into_iter());
         let read = move || results.lock().unwrap().next().expect("no further read");

@@ -137,18 +137,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_memory_is_read_in_kibibytes() {
+    fn host_memory_is_parsed_as_kibibytes() {
         assert_eq!(host_memory_bytes("MemTotal:       2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
         assert_eq!(host_memory_bytes(""), None);
     }
 
     #[test]
-    fn the_available_memory_is_known() {
+    fn available_memory_is_detected() {
         assert!(available_memory_bytes().is_some_and(|bytes| bytes > 0));
     }
 
     #[test]
-    fn the_lowest_memory_limit_of_the_hierarchy_applies() {
+    fn lowest_cgroup_memory_limit_applies() {
         let mount = tempfile::tempdir().unwrap();
         for (file, limit) in [
             ("pod/memory.max", "500\n"),

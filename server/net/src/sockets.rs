@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_covers_every_address_of_its_port() {
+    fn wildcard_covers_all_addresses_on_same_port() {
         for (bound, other, expected) in [
             ("0.0.0.0:1", "[::1]:1", true),
             ("0.0.0.0:1", "127.0.0.1:2", false),

@@ -99,7 +99,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn an_address_that_drops_packets_does_not_hide_the_next_one() {
+    async fn blackholed_address_falls_back_to_next() {
         let (hole, listener) = (BlackHole::new().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
         let live = listener.local_addr().unwrap();
         let stream = connect_any(&[hole.address, live], None, Deadline::after(PATIENCE)).await.unwrap();
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs an address that drops SYNs")]
-    async fn a_timeout_at_one_address_outweighs_a_refusal_at_another() {
+    async fn timeout_error_takes_precedence_over_refusal() {
         let (hole, closed) = (BlackHole::new().await, ([127, 0, 0, 1], detcd_testkit::free_port()).into());
         let deadline = Deadline::after(Duration::from_millis(20));
         let error = connect_any(&[closed, hole.address], None, deadline).await.unwrap_err();

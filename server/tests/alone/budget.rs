@@ -77,7 +77,7 @@ async fn transactions_and_sorts_over_compacted_keys_are_all_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn watches_that_resume_together_get_all_events() {
+async fn concurrently_resumed_watches_receive_all_events() {
     const EVENTS: usize = 40;
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
@@ -101,7 +101,7 @@ async fn watches_that_resume_together_get_all_events() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn thousands_of_small_writes_wait() {
+async fn small_write_burst_gets_backpressure() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
     // The last write waits for all others, so its deadline must allow for a busy host.
@@ -116,7 +116,7 @@ async fn thousands_of_small_writes_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn thousands_of_large_requests_wait() {
+async fn large_request_burst_gets_backpressure() {
     let _machine = crate::MACHINE.write().await;
     let budget_bytes = 128 << 20;
     let cluster =
@@ -137,7 +137,7 @@ async fn thousands_of_large_requests_wait() {
 /// The member is stopped while the clients send, so that it cannot shrink their windows in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn a_burst_over_many_connections_is_stored() {
+async fn write_burst_over_many_connections_succeeds() {
     const WRITES: usize = 2400;
     let (_machine, budget_bytes) = (crate::MACHINE.write().await, 128 << 20);
     let cluster =
@@ -170,7 +170,7 @@ async fn a_burst_over_many_connections_is_stored() {
 /// The sizes differ, so the allocator cannot reuse every freed buffer and must return them to the system.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn a_series_of_large_writes_leaves_no_freed_memory_behind() {
+async fn freed_memory_is_released_after_large_writes() {
     let (_machine, budget_bytes) = (crate::MACHINE.write().await, 128 << 20);
     let (cluster, [leader, follower]) = three_members(budget_bytes).await;
     let [leader, follower] = [leader, follower].map(|index| &cluster.members[index]);
@@ -187,7 +187,7 @@ async fn a_series_of_large_writes_leaves_no_freed_memory_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn entries_for_a_frozen_follower_do_not_pile_up_on_the_leader() {
+async fn leader_bounds_entries_queued_for_frozen_follower() {
     const WRITES: i64 = 130;
     let _machine = crate::MACHINE.write().await;
     let (cluster, [leader, follower]) = three_members(BUDGET_BYTES).await;
@@ -212,7 +212,7 @@ async fn entries_for_a_frozen_follower_do_not_pile_up_on_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn peer_streams_keep_no_buffer_of_a_large_write() {
+async fn peer_streams_release_buffers_after_large_write() {
     const VALUE_BYTES: usize = 10_000_000;
     let _machine = crate::MACHINE.write().await;
     let (cluster, [_, follower]) = three_members(128 << 20).await;
@@ -229,7 +229,7 @@ async fn peer_streams_keep_no_buffer_of_a_large_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn gateway_requests_wait_in_their_sockets() {
+async fn gateway_requests_get_socket_backpressure() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
     let body = format!(r#"{{"key":"a2V5","value":"{}"}}"#, "A".repeat(200_000));
@@ -247,7 +247,7 @@ async fn gateway_requests_wait_in_their_sockets() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn json_with_very_many_values_builds_no_tree() {
+async fn large_json_is_parsed_without_building_tree() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
     let post = async |(path, start, item, end): (&str, &str, &str, &str)| {

@@ -28,7 +28,7 @@ async fn cancel_beside_others(member: &Process, creates_watch: bool, batch: usiz
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn twenty_thousand_watches_are_opened_and_cancelled_at_once() {
+async fn mass_watch_cancellation_uses_bounded_memory() {
     let _machine = crate::MACHINE.write().await;
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];

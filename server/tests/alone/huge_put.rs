@@ -6,7 +6,7 @@ use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 
 /// The member that catches up has the default limit, as during a rolling change of the flag.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_put_that_exceeds_a_peer_message_is_forwarded_replicated_and_recovered() {
+async fn put_over_peer_message_limit_is_replicated_and_recovered() {
     let _machine = crate::MACHINE.write().await;
     let mut cluster = Cluster::of(3, &["--max-request-bytes=104857600", "--election-timeout=5000"]);
     cluster.start_all();

@@ -204,7 +204,7 @@ async fn restore_by_time_includes_keys_leases_and_auth() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_survives_the_loss_of_any_member() {
+async fn archiver_survives_loss_of_any_member() {
     let (mut source, mut archive) = (Cluster::of_three(&[]).await, Archive::anywhere());
     archive.start(&source, &[]);
     archive.reaches(1).await;
@@ -222,7 +222,7 @@ async fn the_archiver_survives_the_loss_of_any_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outage_has_no_timestamps_and_compaction_makes_it_a_gap() {
+async fn outage_lacks_timestamps_and_becomes_gap_after_compaction() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &[]);
     archive.reaches(1).await;
@@ -253,7 +253,7 @@ async fn outage_has_no_timestamps_and_compaction_makes_it_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_deletes_old_snapshots_and_keeps_a_restorable_one() {
+async fn retention_prunes_snapshots_and_keeps_archive_restorable() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &["--snapshot-interval=200ms", "--retention=10ms"]);
     archive.reaches(1).await;
@@ -268,7 +268,7 @@ async fn retention_deletes_old_snapshots_and_keeps_a_restorable_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archive_stores_its_retention_and_only_a_flag_shortens_it() {
+async fn retention_is_persisted_and_shortened_only_by_flag() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &["--snapshot-interval=10ms", "--retention=7d"]);
     archive.has_logged("archived a snapshot", 4).await;
@@ -312,7 +312,7 @@ async fn revert_restores_prefix_from_archive_after_compaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_reports_the_standby_and_can_disable_it() {
+async fn restore_reports_and_can_disable_standby() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &[]);
     archive.reaches(1).await;
@@ -327,7 +327,7 @@ async fn a_restore_reports_the_standby_and_can_disable_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewed_certificate_is_used_without_a_restart() {
+async fn renewed_certificate_is_used_without_restart() {
     let (mut archive, authority) = (Archive::anywhere(), Authority::new("ca"));
     let dir = archive.dir.path().to_owned();
     let flag = |flag: &str, name: &str, text: &str| format!("--{flag}={}", write(&dir, name, text).display());

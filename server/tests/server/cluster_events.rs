@@ -4,7 +4,7 @@ use detcd::pb::{self, lease_client::LeaseClient, maintenance_client::Maintenance
 use detcd_testkit::{Cluster, eventually, put};
 
 #[tokio::test]
-async fn a_lost_quorum_is_logged_and_keepalives_report_no_leader() {
+async fn quorum_loss_is_logged_and_keepalives_report_no_leader() {
     let mut cluster = Cluster::of_three(&[]).await;
     let follower = (cluster.leader().await + 1) % 3;
     let survivor = cluster.members.remove(follower);
@@ -38,7 +38,7 @@ async fn a_lost_quorum_is_logged_and_keepalives_report_no_leader() {
 }
 
 #[tokio::test]
-async fn the_smallest_quota_raises_nospace_for_writes_through_other_members() {
+async fn smallest_member_quota_raises_cluster_wide_nospace() {
     let mut cluster = Cluster::of(3, &["--heartbeat-interval=20", "--election-timeout=200"]);
     cluster.members[2].add_flag("--quota-backend-bytes=10000");
     cluster.start_all();

@@ -247,7 +247,7 @@ async fn command_without_ctl_prefix_gets_hint() {
 }
 
 #[tokio::test]
-async fn silent_endpoints_do_not_use_up_the_command_timeout() {
+async fn unresponsive_endpoints_do_not_exhaust_command_timeout() {
     let (cluster, hole, (frozen, _listener)) =
         (Cluster::alone(&[]).await, BlackHole::new().await, unresponsive());
     let endpoints = [hole.url(), frozen, cluster.members[0].client_url.clone()].join(",");

@@ -84,7 +84,7 @@ async fn reports_slow_and_hung_disks_lagging_member_and_lost_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_link_is_not_taken_for_a_slow_disk() {
+async fn slow_link_is_not_reported_as_slow_disk() {
     let mut cluster = Cluster::of(3, &[]);
     let direct = cluster.members[2].peer_url.clone();
     let relay = Relay::to(&direct, Duration::from_millis(60)).await;
@@ -134,7 +134,7 @@ async fn reports_cpu_starvation_and_heavy_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn risks_are_reported_and_the_bundle_has_no_secret() {
+async fn risks_are_reported_and_bundle_omits_secrets() {
     let mut cluster = Cluster::of(2, &["--bcrypt-cost=4", "--initial-cluster-token=hush-token"]);
     cluster.members[1].flags.extend(["--unsafe-no-fsync", "--max-txn-ops=7"].map(str::to_owned));
     start(&mut cluster).await;

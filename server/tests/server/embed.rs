@@ -29,7 +29,7 @@ async fn error(builder: Builder) -> String {
 }
 
 #[tokio::test]
-async fn a_cluster_survives_its_leader_and_a_full_restart() {
+async fn cluster_survives_leader_loss_and_full_restart() {
     // Spawned, so that the futures are known to be `Send`.
     let scenario = tokio::spawn(async {
         let mut cluster = three().start().await.unwrap();
@@ -63,7 +63,7 @@ async fn a_cluster_survives_its_leader_and_a_full_restart() {
 }
 
 #[tokio::test]
-async fn a_data_directory_outlives_its_cluster() {
+async fn data_directory_outlives_cluster() {
     for (builder, other_size) in [(Cluster::builder(), 3), (three(), 1)] {
         let dir = tempfile::tempdir().unwrap();
         let builder = builder.data_dir(dir.path());
@@ -81,7 +81,7 @@ async fn a_data_directory_outlives_its_cluster() {
 }
 
 #[tokio::test]
-async fn auth_is_enforced_by_every_member_and_kept_with_the_data() {
+async fn auth_is_persisted_and_enforced_by_every_member() {
     let dir = tempfile::tempdir().unwrap();
     let builder = three().data_dir(dir.path()).flag("--bcrypt-cost=4");
     for password in ["secret", "ignored"] {
@@ -101,7 +101,7 @@ async fn auth_is_enforced_by_every_member_and_kept_with_the_data() {
 }
 
 #[tokio::test]
-async fn tls_verifies_the_member_and_mutual_tls_the_client() {
+async fn tls_verifies_member_and_mutual_tls_verifies_client() {
     for (builder, admits_anonymous) in [(three().tls(), true), (three().mutual_tls(), false)] {
         let cluster = builder.start().await.unwrap();
         let (pem, dir) = (cluster.certificates().unwrap(), tempfile::tempdir().unwrap());
@@ -147,7 +147,7 @@ async fn invalid_options_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_single_member_can_choose_its_url() {
+async fn single_member_url_is_configurable() {
     let url = format!("http://127.0.0.1:{}", free_port());
     let cluster = Cluster::builder().flag("--listen-client-urls").flag(&url).start().await.unwrap();
     assert_eq!(cluster.client_urls(), [url.as_str()]);
@@ -155,7 +155,7 @@ async fn a_single_member_can_choose_its_url() {
 }
 
 #[tokio::test]
-async fn a_removed_member_stops_and_cannot_restart() {
+async fn removed_member_stops_and_cannot_restart() {
     let mut cluster = three().flag("--strict-reconfig-check=false").start().await.unwrap();
     let mut client = ClusterClient::new(channel(&cluster.client_urls()[0]));
     let members = client.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap();
@@ -168,7 +168,7 @@ async fn a_removed_member_stops_and_cannot_restart() {
 }
 
 #[tokio::test]
-async fn a_fatal_error_is_returned_instead_of_ending_the_process() {
+async fn fatal_error_is_returned_without_exiting_process() {
     let mut cluster = Cluster::builder().flag("--snapshot-count=1").start().await.unwrap();
     let member = &cluster.members()[0];
     // The first checkpoint may add a file meanwhile.
@@ -185,11 +185,11 @@ async fn a_fatal_error_is_returned_instead_of_ending_the_process() {
 /// It counts the threads and descriptors of the whole process, so it runs itself again in a process of its own.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads threads and signal handlers from /proc")]
-async fn the_host_process_is_left_as_it_was() {
+async fn host_process_state_is_unchanged() {
     const CHILD: &str = "DETCD_TEST_IS_CHILD";
     if std::env::var_os(CHILD).is_none() {
         let mut child = Command::new(std::env::current_exe().unwrap());
-        child.args(["--exact", "embed::the_host_process_is_left_as_it_was"]);
+        child.args(["--exact", "embed::host_process_state_is_unchanged"]);
         // The binary would reject this variable.
         let ran = output(child.env(CHILD, "1").env("ETCD_ELECTION_TIMEOUT", "invalid"));
         let stdout = String::from_utf8_lossy(&ran.stdout);

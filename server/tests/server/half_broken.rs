@@ -57,7 +57,7 @@ pub(crate) async fn http_get(member: &Process, path: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn a_leader_whose_disk_hangs_hands_over_and_recovers() {
+async fn leader_with_hung_disk_transfers_leadership_and_recovers() {
     let cluster = start_with_switches(3).await;
     let leader = cluster.leader().await;
     let (hung, healthy) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
@@ -79,7 +79,7 @@ async fn a_leader_whose_disk_hangs_hands_over_and_recovers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
+async fn member_with_hung_disk_is_live_but_not_ready() {
     let cluster = start_with_switches(1).await;
     let member = &cluster.members[0];
     std::fs::write(switch(member), "").unwrap();
@@ -100,7 +100,7 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn all_health_endpoints_agree_whether_a_put_can_commit() {
+async fn health_endpoints_agree_on_write_availability() {
     let mut cluster = start_with_switches(3).await;
     let leader = cluster.leader().await;
     let followers = [1, 2].map(|offset| (leader + offset) % 3);
@@ -118,7 +118,7 @@ async fn all_health_endpoints_agree_whether_a_put_can_commit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn a_full_quorum_reports_nospace_and_a_full_minority_is_not_ready() {
+async fn disk_full_makes_minority_unready_and_quorum_report_nospace() {
     let cluster = start_with_switches(3).await;
     let full = &cluster.members[0];
     std::fs::write(full_switch(full), "").unwrap();
@@ -166,7 +166,7 @@ async fn health_becomes(member: &Process, is_healthy: bool) {
 
 /// The test gives up before the election timeout, so only the closed connections can start the election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_is_replaced_without_an_election_timeout() {
+async fn killed_leader_is_replaced_before_election_timeout() {
     let mut cluster = Cluster::of_three(&[]).await;
     let leader = cluster.leader().await;
     for place in (0..3).filter(|place| *place != leader) {
@@ -188,7 +188,7 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn the_proxy_avoids_a_member_whose_disk_hangs_and_sigterm_ends_it() {
+async fn member_with_hung_disk_is_avoided_and_exits_on_sigterm() {
     let mut cluster = start_with_switches(3).await;
     let leader = cluster.leader().await;
     let hung = (leader + 1) % 3;

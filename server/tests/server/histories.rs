@@ -78,7 +78,7 @@ async fn on_stale_copies() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_directories_that_return_after_stale_copies_are_not_overwritten() {
+async fn original_directories_are_not_overwritten_by_stale_copies() {
     let mut cluster = on_stale_copies().await;
     let leader = cluster.leader().await;
     cluster.members.swap(2, leader);
@@ -151,7 +151,7 @@ async fn founder_restarted_without_volume_stops_serving_when_peers_return() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_on_the_directory_of_a_trial_stops_only_itself() {
+async fn follower_with_foreign_data_dir_stops_only_itself() {
     let mut cluster = three(&[]).await;
     write(&cluster.members[0], "trial").await;
     cluster.members.iter_mut().for_each(unmount);
@@ -173,7 +173,7 @@ async fn a_follower_on_the_directory_of_a_trial_stops_only_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_majority_does_not_join_a_recovered_member() {
+async fn live_majority_does_not_join_recovered_member() {
     for has_later_writes in [true, false] {
         let mut cluster = three(&["--auto-rejoin"]).await;
         let [leader, follower, recovered] = &mut cluster.members[..] else { unreachable!() };
@@ -198,7 +198,7 @@ async fn a_live_majority_does_not_join_a_recovered_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_majority_that_restarts_beside_a_recovered_member_raises_the_alarm_on_both_sides() {
+async fn restarted_majority_and_recovered_member_both_raise_alarm() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     cluster.members[2].kill();
     fill(&cluster.members[0]).await;
@@ -242,7 +242,7 @@ async fn witness_with_later_entries_stays_with_original_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_runs_beside_its_original_is_fenced() {
+async fn clone_of_running_member_is_fenced() {
     let mut cluster = three(&[]).await;
     let mut twin = cluster.newcomer("twin", &[]);
     let original = &mut cluster.members[2];
@@ -266,7 +266,7 @@ async fn a_copy_that_runs_beside_its_original_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_reaches_only_a_minority_gives_it_no_quorum() {
+async fn clone_cannot_form_quorum_with_minority() {
     let mut cluster = three(&[]).await;
     let mut twin = cluster.newcomer("twin", &[]);
     let [leader, cut_off, original] = &mut cluster.members[..] else { unreachable!() };
@@ -287,7 +287,7 @@ async fn a_copy_that_reaches_only_a_minority_gives_it_no_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_restored_from_another_file_never_serves() {
+async fn member_restored_from_different_file_never_serves() {
     let mut cluster = three(&[]).await;
     write(&cluster.members[0], "other").await;
     let older = save(&cluster.members[0]);
@@ -314,7 +314,7 @@ async fn a_member_that_was_restored_from_another_file_never_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_has_diverged_is_ready_only_once_a_majority_agrees() {
+async fn diverged_member_is_ready_only_after_majority_agrees() {
     let mut cluster = three(&[]).await;
     let member = &mut cluster.members[2];
     let marker = member.data_dir.join("member/diverged");
@@ -328,7 +328,7 @@ async fn a_member_that_has_diverged_is_ready_only_once_a_majority_agrees() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_never_uses_the_wal_of_its_original() {
+async fn clone_never_uses_original_wal() {
     let disks = tempfile::tempdir().unwrap();
     let [wal, copied_wal] = ["wal", "copied"].map(|name| disks.path().join(name));
     let flag = |dir: &std::path::Path| format!("--wal-dir={}", dir.display());

@@ -23,7 +23,7 @@ async fn idle_connections(address: &str, count: usize) -> Vec<TcpStream> {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "macOS limits the backlog to 128")]
-async fn connections_cannot_take_the_descriptors_of_storage_peers_or_probes() {
+async fn connections_cannot_exhaust_reserved_file_descriptors() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let mut cluster =
         Cluster::of(1, &[&format!("--listen-metrics-urls=http://{metrics}"), "--snapshot-count=2"]);
@@ -47,7 +47,7 @@ async fn connections_cannot_take_the_descriptors_of_storage_peers_or_probes() {
 }
 
 #[tokio::test]
-async fn the_metrics_port_serves_both_families_without_a_quorum() {
+async fn metrics_port_serves_ipv4_and_ipv6_without_quorum() {
     let port = free_port();
     let mut cluster =
         Cluster::of(3, &[&format!("--listen-metrics-urls=http://0.0.0.0:{port}"), "--host-whitelist=a"]);
@@ -70,7 +70,7 @@ async fn the_metrics_port_serves_both_families_without_a_quorum() {
 // Only Linux has abstract sockets.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn an_abstract_notify_socket_receives_ready() {
+async fn abstract_notify_socket_receives_ready() {
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     let name = format!("detcd-test-{}", free_port());
@@ -85,7 +85,7 @@ async fn an_abstract_notify_socket_receives_ready() {
 }
 
 #[tokio::test]
-async fn the_parent_of_the_data_directory_need_not_be_readable() {
+async fn data_dir_parent_need_not_be_readable() {
     use std::os::unix::fs::PermissionsExt;
     let parent = tempfile::tempdir().unwrap();
     let set_mode = |mode| std::fs::set_permissions(&parent, std::fs::Permissions::from_mode(mode)).unwrap();

@@ -19,7 +19,7 @@ async fn idles_small(cluster: &Cluster, when: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn an_idle_member_holds_less_than_eight_megabytes() {
+async fn idle_member_uses_less_than_eight_megabytes() {
     let mut cluster = Cluster::alone(&[]).await;
     idles_small(&cluster, "in a new directory").await;
     let mut kv = cluster.members[0].kv();

@@ -21,7 +21,7 @@ fn files(dir: &Path, extension: &str) -> BTreeMap<PathBuf, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_private_and_survive_every_command_and_mistake() {
+async fn private_keys_are_owner_only_and_preserved() {
     let dir = tempfile::Builder::new().prefix("it's \"odd\" #").tempdir().unwrap();
     let run = |line: &str| run(detcd().current_dir(&dir).args(line.split(' ')));
     for line in [
@@ -91,7 +91,7 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
 }
 
 #[test]
-fn only_a_witness_has_marked_certificates_and_a_renewal_keeps_the_mark() {
+fn only_witness_certificates_are_marked_including_after_renewal() {
     let dir = tempfile::tempdir().unwrap();
     let run = |line: &str| run(detcd().current_dir(&dir).args(line.split(' '))).unwrap();
     for line in ["init a=h b=i c=j --witness c", "cert issue d=k --witness", "cert issue e=l", "cert renew"] {

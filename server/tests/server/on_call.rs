@@ -53,7 +53,7 @@ fn enable_auth(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn du_lists_the_key_with_the_most_history_first() {
+async fn du_sorts_keys_by_history_size() {
     let cluster = Cluster::alone(&[]).await;
     let mut kv = cluster.members[0].kv();
     for number in 0..41 {
@@ -83,7 +83,7 @@ async fn du_lists_the_key_with_the_most_history_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn top_names_the_busy_user_its_prefix_and_the_stalled_watcher() {
+async fn top_reports_busy_user_prefix_and_stalled_watcher() {
     let cluster = Cluster::of_three(&["--bcrypt-cost=4"]).await;
     enable_auth(&cluster);
     let member = &cluster.members[1];
@@ -162,7 +162,7 @@ async fn top_ranks_rare_expensive_reads_above_frequent_cheap_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_includes_deletions_and_ends_at_the_compaction() {
+async fn history_includes_deletions_and_ends_at_compaction() {
     let cluster = Cluster::alone(&[]).await;
     for line in
         ["put a/1 one", "put a/1 two", "put a/2 other", "del a/ --prefix", "put a/1 three", "put b no"]
@@ -183,7 +183,7 @@ async fn history_includes_deletions_and_ends_at_the_compaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_and_values_cannot_control_the_terminal() {
+async fn terminal_control_sequences_are_escaped() {
     let cluster = Cluster::alone(&[]).await;
     let hostile = "\u{1b}[2J\u{9b}\u{202e}\r";
     ctl(&cluster, &format!("put {hostile} {hostile}")).unwrap();
@@ -236,7 +236,7 @@ async fn diagnostics_need_root_and_keys_obey_rbac() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_from_a_foreign_origin_are_rejected() {
+async fn cross_origin_writes_are_rejected() {
     let (open, listed) = (Cluster::alone(&[]).await, Cluster::alone(&["--cors=http://app.test"]).await);
     for (cluster, path, headers, status) in [
         (&open, "/console/api/txn", "Origin: http://evil.test", 403),

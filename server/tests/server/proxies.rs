@@ -118,7 +118,7 @@ async fn dead_members_are_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_member_is_avoided_until_it_responds_again() {
+async fn frozen_member_is_avoided_until_it_recovers() {
     let mut cluster = Cluster::of_three(&[]).await;
     let proxy = Proxy::start("grpc-proxy", &cluster, &[]);
     let frozen = cluster.members.remove(0);
@@ -142,7 +142,7 @@ async fn a_frozen_member_is_avoided_until_it_responds_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_a_leader_is_avoided_unless_the_others_are_frozen() {
+async fn leaderless_member_is_avoided_unless_others_are_frozen() {
     // It belongs to another cluster, which the proxy cannot tell from a partition.
     let (mut cluster, mut other) = (Cluster::alone(&[]).await, Cluster::of_three(&[]).await);
     cluster.members.push(other.members.remove(0));

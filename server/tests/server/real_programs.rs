@@ -29,7 +29,7 @@ fn watch(start_revision: i64) -> pb::WatchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_updates_pass_ten_times_the_quota_with_compaction_on_pressure() {
+async fn compaction_on_pressure_sustains_updates_beyond_quota() {
     let cluster = Cluster::of_three(&[
         "--quota-backend-bytes=300000",
         "--compact-on-pressure",
@@ -50,7 +50,7 @@ async fn concurrent_updates_pass_ten_times_the_quota_with_compaction_on_pressure
 }
 
 #[tokio::test]
-async fn an_alarm_is_logged_with_its_remedy_and_its_origin_survives_a_restart() {
+async fn alarm_logs_remedy_and_persists_origin_across_restart() {
     let mut cluster = Cluster::alone(&["--quota-backend-bytes=1000"]).await;
     let member = &mut cluster.members[0];
     assert_eq!(member.kv().put(put("k", vec![7; 2000])).await.unwrap_err().code(), Code::ResourceExhausted);
@@ -64,7 +64,7 @@ async fn an_alarm_is_logged_with_its_remedy_and_its_origin_survives_a_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_with_a_root_password_never_serves_anonymous_clients() {
+async fn new_cluster_with_root_password_never_serves_anonymous_clients() {
     let (mut cluster, file) = (Cluster::of(3, &["--bcrypt-cost=4"]), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, "secret\n").unwrap();
     cluster.members[0].set_variable("ETCD_ROOT_PASSWORD_FILE", file.path().display());
@@ -93,7 +93,7 @@ async fn a_new_cluster_with_a_root_password_never_serves_anonymous_clients() {
 }
 
 #[tokio::test]
-async fn a_root_password_leaves_an_existing_cluster_unchanged_and_warns() {
+async fn root_password_is_ignored_with_warning_on_existing_cluster() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     member.kill();
@@ -104,7 +104,7 @@ async fn a_root_password_leaves_an_existing_cluster_unchanged_and_warns() {
 }
 
 #[tokio::test]
-async fn a_missing_password_file_prevents_a_first_start() {
+async fn missing_password_file_fails_first_start() {
     let mut cluster = Cluster::of(1, &["--root-password-file=/none"]);
     cluster.start_all();
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));
@@ -114,7 +114,7 @@ async fn a_missing_password_file_prevents_a_first_start() {
 }
 
 #[tokio::test]
-async fn an_interrupted_first_start_does_not_resume_without_its_password() {
+async fn interrupted_first_start_requires_password_to_resume() {
     let mut cluster = Cluster::of(1, &[]);
     std::fs::create_dir_all(&cluster.members[0].data_dir).unwrap();
     std::fs::write(cluster.members[0].data_dir.join("enable-auth"), "").unwrap();
@@ -138,7 +138,7 @@ fn ineffective_environment_variables_are_reported() {
 }
 
 #[tokio::test]
-async fn an_open_watch_stream_keeps_its_token_until_the_password_changes() {
+async fn watch_stream_token_stays_valid_until_password_change() {
     let mut cluster = Cluster::of(1, &["--root-password=old", "--auth-token-ttl=2", "--bcrypt-cost=4"]);
     cluster.start_all();
     let (member, (requests, sent)) = (&cluster.members[0], mpsc::unbounded_channel());
@@ -199,7 +199,7 @@ fn removed_flags_and_commands_fail_and_name_their_replacements() {
 }
 
 #[tokio::test]
-async fn etcdctl_checks_and_restores_a_snapshot_and_a_watch_from_before_is_logged() {
+async fn ctl_restores_snapshot_and_pre_restore_watch_is_logged() {
     let (mut cluster, dir) = (Cluster::alone(&[]).await, tempfile::tempdir().unwrap());
     let member = &mut cluster.members[0];
     let [file, bad, restored] =

@@ -114,7 +114,7 @@ async fn survives_each_disaster(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_with_a_wal_directory_survive_each_disaster() {
+async fn members_with_wal_dir_survive_each_disaster() {
     let mut cluster = Cluster::of(3, &["--election-timeout=500"]);
     for member in &mut cluster.members {
         member.add_flag(&format!("--wal-dir={}", member.data_dir.with_extension("wal").display()));
@@ -123,7 +123,7 @@ async fn members_with_a_wal_directory_survive_each_disaster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_members_and_a_witness_survive_each_disaster() {
+async fn two_members_and_witness_survive_each_disaster() {
     survives_each_disaster(Cluster::of(
         3,
         &["--election-timeout=500", "--initial-cluster-witness=m3", "--auto-rejoin"],
@@ -132,7 +132,7 @@ async fn two_members_and_a_witness_survive_each_disaster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_members_with_auto_rejoin_complete_a_restored_cluster() {
+async fn empty_members_auto_rejoin_restored_cluster() {
     let mut cluster = Cluster::of_three(&["--auto-rejoin"]).await;
     write(&cluster.members[0], "k").await;
     let restore = format!("restore {}", save(&cluster.members[0]));
@@ -150,7 +150,7 @@ async fn empty_members_with_auto_rejoin_complete_a_restored_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_join() {
+async fn join_repairs_independent_restores_and_old_flags_still_work() {
     let mut cluster = Cluster::of_three(&[]).await;
     write(&cluster.members[0], "k").await;
     let restore = format!("restore {}", save(&cluster.members[0]));
@@ -168,7 +168,7 @@ async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_jo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_newer_one() {
+async fn stale_quorum_recovery_can_be_redone_from_newer_member() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
     let [stale, best, third] = &mut cluster.members[..] else { unreachable!() };
@@ -199,7 +199,7 @@ async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_newer_one() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_writes_that_the_cluster_lacks_joins_only_with_force() {
+async fn member_with_extra_writes_requires_force_to_join() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
     let [stale, newer, _] = &mut cluster.members[..] else { unreachable!() };
@@ -216,7 +216,7 @@ async fn a_member_with_writes_that_the_cluster_lacks_joins_only_with_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_is_not_restored_beside_the_members_that_were_added() {
+async fn founder_restore_is_rejected_while_added_members_run() {
     let mut cluster = Cluster::alone(&[]).await;
     let mut second = cluster.newcomer("m2", &[]);
     ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
@@ -236,7 +236,7 @@ async fn a_founder_is_not_restored_beside_the_members_that_were_added() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_restore_prevents_a_start_and_can_be_repeated() {
+async fn interrupted_restore_blocks_startup_and_can_be_retried() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     write(member, "k").await;
@@ -280,7 +280,7 @@ async fn an_interrupted_restore_prevents_a_start_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_swap_that_was_interrupted_before_its_commit_leaves_the_old_member() {
+async fn uncommitted_swap_keeps_old_member() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     write(member, "k").await;
@@ -295,7 +295,7 @@ async fn a_swap_that_was_interrupted_before_its_commit_leaves_the_old_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_with_an_unreadable_value_is_rejected_and_no_check_writes() {
+async fn unreadable_value_rejects_survivor_without_modifying_files() {
     let mut cluster = Cluster::of_three(&[]).await;
     let value = "unreadable ".repeat(100);
     eventually("a put", async || cluster.members[0].kv().put(put("k", value.clone())).await.ok()).await;
@@ -320,7 +320,7 @@ async fn a_survivor_with_an_unreadable_value_is_rejected_and_no_check_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_recovery_from_a_removed_member_needs_force() {
+async fn quorum_recovery_from_removed_member_requires_force() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
     let [removed, survivor, third] = &mut cluster.members[..] else { unreachable!() };
@@ -395,7 +395,7 @@ fn assert_owned_by(path: &Path, user: u32) {
 
 /// Only root can give the directory to another user. Otherwise this checks that the commands leave the owner alone.
 #[tokio::test(flavor = "multi_thread")]
-async fn offline_commands_keep_the_owner_of_the_directory() {
+async fn offline_commands_preserve_directory_owner() {
     let mut cluster = Cluster::alone(&[]).await;
     let (file, member) = (save(&cluster.members[0]), &mut cluster.members[0]);
     wipe(member);
@@ -415,7 +415,7 @@ async fn offline_commands_keep_the_owner_of_the_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_an_unfinished_member_leaves_the_wal_of_the_original() {
+async fn clone_of_unfinished_member_preserves_original_wal() {
     let mut clusters = [(); 2].map(|()| Cluster::of(1, &[]));
     for member in clusters.iter_mut().map(|cluster| &mut cluster.members[0]) {
         member.add_flag(&format!("--wal-dir={}", member.data_dir.with_extension("wal").display()));

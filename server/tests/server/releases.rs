@@ -103,7 +103,7 @@ async fn three_members_of_each_release_open_and_agree() {
 
 /// etcd 3.5 logs requests of the v2 API at every start, after the index that its database records (`record_etcd.sh`).
 #[tokio::test]
-async fn a_directory_of_etcd_3_5_with_v2_entries_is_converted() {
+async fn etcd_3_5_directory_with_v2_entries_is_converted() {
     let fixture = fixture("etcd-3.5");
     for (name, has_v2_keys) in [("restarted", false), ("v2-keys", true)] {
         let mut cluster = Cluster::of(1, &[]);
@@ -127,7 +127,7 @@ async fn endpoint_status_keeps_both_raft_term_fields() {
 
 /// If this fails, a layout changed. Give it a new version and record a new fixture.
 #[tokio::test]
-async fn the_current_formats_have_the_bytes_of_1cb1e23() {
+async fn current_formats_are_byte_identical_to_1cb1e23() {
     let fixture = fixture("1cb1e23");
     let dir = DataDir::lock(&crate::disk::real_disk(), &fixture.path().join("three/m1")).await.unwrap();
     // Reading the meta file compares it with its own encoding.

@@ -113,7 +113,7 @@ async fn restored_member_has_same_history() {
 
 /// Its log is the same as the others', but it begins with another state. It has no writes to lose, so there is no alarm.
 #[tokio::test]
-async fn a_member_restored_from_another_backup_is_isolated() {
+async fn member_restored_from_different_backup_is_isolated() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     let dir = tempfile::tempdir().unwrap();
@@ -182,7 +182,7 @@ async fn database_with_adjacent_wal_requires_readable_wal() {
 }
 
 #[tokio::test]
-async fn snapshot_status_verifies_a_checksum_if_there_is_one() {
+async fn snapshot_status_verifies_checksum_if_present() {
     let (cluster, dir) = with_history().await;
     let mut file = backup(&cluster.members[0]).await;
     let status =
@@ -199,7 +199,7 @@ async fn snapshot_status_verifies_a_checksum_if_there_is_one() {
 }
 
 #[tokio::test]
-async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
+async fn leftover_etcd_database_in_data_dir_is_ignored() {
     let (mut cluster, _dir) = with_history().await;
     let member = &mut cluster.members[0];
     member.kill();
@@ -237,7 +237,7 @@ async fn etcd_db_placeholder_is_not_mistaken_for_database() {
 }
 
 #[tokio::test]
-async fn an_abandoned_backup_releases_its_view() {
+async fn abandoned_backup_releases_its_view() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     // Far more than the HTTP/2 window and the send buffer, so that a backup cannot finish unread.

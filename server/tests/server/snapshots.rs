@@ -90,7 +90,7 @@ async fn member_killed_after_receiving_snapshot_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_catches_up_from_the_wal_of_a_later_leader() {
+async fn member_catches_up_from_later_leader_wal() {
     let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
     let leader = cluster.leader().await;
     let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -114,7 +114,7 @@ async fn a_member_catches_up_from_the_wal_of_a_later_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupt_segment_that_is_retained_for_another_member_does_not_prevent_a_start() {
+async fn corrupt_segment_retained_for_peer_does_not_block_startup() {
     let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
     let leader = cluster.leader().await;
     let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -139,7 +139,7 @@ async fn a_corrupt_segment_that_is_retained_for_another_member_does_not_prevent_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_memory_for_two_indexes_restarts_and_fetches_the_state() {
+async fn low_memory_member_restarts_to_fetch_state() {
     let flags = ["--snapshot-catchup-entries=50", "--memory-budget-bytes=67108864", "--unsafe-no-fsync"];
     let mut cluster = Cluster::of_three(&flags).await;
     let leader = cluster.leader().await;

@@ -61,7 +61,7 @@ fn convert(member: &Process) -> Output {
 }
 
 #[tokio::test]
-async fn disk_use_falls_after_a_delete_and_a_compaction() {
+async fn disk_usage_drops_after_delete_and_compaction() {
     let mut cluster = filled(200).await;
     let member = &mut cluster.members[0];
     restart(member).await;
@@ -114,7 +114,7 @@ async fn responses_in_flight_can_read_their_values_during_shutdown() {
 
 /// One request may hold 16 MiB in memory, and the values are 18 MiB.
 #[tokio::test]
-async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
+async fn gateway_serves_range_larger_than_request_limit() {
     let mut cluster = filled(144).await;
     let member = &mut cluster.members[0];
     restart(member).await;
@@ -165,7 +165,7 @@ async fn watch(member: &Process, start_revision: i64, fragment: bool) -> Streami
 
 /// Requests may hold 16 MiB in memory, and the values are 18 MiB.
 #[tokio::test]
-async fn txns_deletes_and_watches_return_more_than_the_request_limit() {
+async fn txn_delete_and_watch_responses_may_exceed_request_limit() {
     let mut cluster = filled(144).await;
     let member = &mut cluster.members[0];
     restart(member).await;
@@ -209,7 +209,7 @@ async fn txns_deletes_and_watches_return_more_than_the_request_limit() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
+async fn stalled_watcher_does_not_pin_compacted_keys() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     // With their tombstones, these exceed the 32 MiB that the index may take.
@@ -234,7 +234,7 @@ async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
 }
 
 #[tokio::test]
-async fn a_backup_that_pauses_across_a_compaction_completes_while_there_is_room() {
+async fn paused_backup_survives_compaction_within_memory_budget() {
     let cluster = filled(100).await;
     let (member, mut kv) = (&cluster.members[0], cluster.members[0].kv());
     for number in 0..6 {
@@ -262,7 +262,7 @@ async fn a_backup_that_pauses_across_a_compaction_completes_while_there_is_room(
 }
 
 #[tokio::test]
-async fn leases_and_their_keys_count_towards_the_index_limit() {
+async fn leases_and_attached_keys_count_towards_index_limit() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());
@@ -293,7 +293,7 @@ async fn fill_index(member: &Process, expected_mib: u8) {
 }
 
 #[tokio::test]
-async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
+async fn full_index_raises_nospace_and_documented_remedy_clears_it() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     fill_index(member, 24).await;
@@ -329,7 +329,7 @@ pub(crate) async fn put_small_keys(
 
 /// Release bfecb36e charges 136 bytes for each of these keys, against half of the budget. That is ten parts.
 #[tokio::test]
-async fn a_budget_holds_more_compacted_keys_than_in_bfecb36e_and_they_can_be_deleted_in_parts() {
+async fn key_capacity_exceeds_bfecb36e_and_batched_deletes_succeed() {
     const PART: usize = 24_000;
     let cluster = Cluster::alone(&[BUDGET, "--unsafe-no-fsync"]).await;
     let member = &cluster.members[0];
@@ -357,7 +357,7 @@ fn touch(key: &str) -> pb::PutRequest {
 
 /// Pending writes may read 4 MiB together, and one alone 8 MiB.
 #[tokio::test]
-async fn writes_that_copy_values_wait_and_are_rejected_only_if_they_can_never_fit() {
+async fn value_copying_writes_wait_for_memory_unless_oversized() {
     let cluster = filled(70).await;
     let mut kv = cluster.members[0].kv();
     let op = |number| pb::RequestOp {
@@ -382,7 +382,7 @@ async fn writes_that_copy_values_wait_and_are_rejected_only_if_they_can_never_fi
 }
 
 #[tokio::test]
-async fn as_many_compares_as_max_txn_ops_allows_are_applied_through_any_member() {
+async fn txn_with_maximum_compares_succeeds_on_any_member() {
     let mut cluster = Cluster::of(3, &["--max-txn-ops=16384"]);
     cluster.start_all();
     for member in &cluster.members {
@@ -399,7 +399,7 @@ async fn as_many_compares_as_max_txn_ops_allows_are_applied_through_any_member()
 }
 
 #[tokio::test]
-async fn check_config_warns_of_keys_that_exceed_the_budget() {
+async fn check_config_warns_when_keys_exceed_budget() {
     let cluster = Cluster::alone(&["--memory-budget-bytes=268435456"]).await;
     let member = &cluster.members[0];
     for number in 0..48 {
@@ -435,7 +435,7 @@ async fn values_over_response_memory_limit_arrive_intact() {
 }
 
 #[tokio::test]
-async fn a_backup_of_value_files_restores_to_the_same_state() {
+async fn backup_of_value_files_restores_same_state() {
     let cluster = filled(40).await;
     let (dir, mut restored) = (tempfile::tempdir().unwrap(), Cluster::of(1, &[BUDGET]));
     let file = dir.path().join("backup.db");
@@ -449,7 +449,7 @@ async fn a_backup_of_value_files_restores_to_the_same_state() {
 }
 
 #[tokio::test]
-async fn convert_writes_format_1_and_the_next_start_converts_back() {
+async fn conversion_to_format_1_is_reversed_at_next_start() {
     let mut cluster = filled(32).await;
     let member = &mut cluster.members[0];
     let refused = convert(member);

@@ -94,7 +94,7 @@ async fn member_acknowledges_nothing_after_data_dir_is_swapped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_rejoined_without_its_volume_rejoins_with_it() {
+async fn member_rejoins_again_when_its_volume_returns() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     unmount(&mut cluster.members[1]);
     cluster.members[1].start();
@@ -109,7 +109,7 @@ async fn a_member_that_rejoined_without_its_volume_rejoins_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_wait_for_a_quorum_resume_from_late_volumes() {
+async fn members_awaiting_quorum_resume_from_late_volumes() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     fill(&cluster.members[0]).await;
     cluster.members[1..].iter_mut().for_each(unmount);
@@ -122,7 +122,7 @@ async fn members_that_wait_for_a_quorum_resume_from_late_volumes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wal_tail_that_is_lost_after_a_clean_stop_is_repaired_before_a_vote() {
+async fn wal_tail_lost_after_clean_stop_is_repaired_before_voting() {
     for filler in [0xa5, 0] {
         let mut cluster = three(&[]).await;
         let [leader, member, lagging] = &mut cluster.members[..] else { unreachable!() };
@@ -164,7 +164,7 @@ async fn member_on_stale_image_persists_lost_entries_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() {
+async fn intact_member_keeps_history_and_raises_alarm_on_fork() {
     let mut cluster = three(&[]).await;
     let [intact, member, lagging] = &mut cluster.members[..] else { unreachable!() };
     take_image(member).await;
@@ -260,7 +260,7 @@ async fn rebootstrapped_majority_stops_serving_on_contact_with_intact_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_member_of_a_grown_cluster_serves_nothing_without_its_volume() {
+async fn founder_of_grown_cluster_serves_nothing_without_its_volume() {
     let mut cluster = Cluster::alone(&[]).await;
     let mut second = cluster.newcomer("m2", &[]);
     ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
@@ -273,7 +273,7 @@ async fn the_first_member_of_a_grown_cluster_serves_nothing_without_its_volume()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_separate_wal_survives_a_rejoin_and_does_not_hide_a_mount() {
+async fn separate_wal_survives_rejoin_and_late_mount_is_detected() {
     let mut cluster = Cluster::of(3, &["--auto-rejoin"]);
     let wal = cluster.members[1].data_dir.with_extension("wal");
     cluster.members[1].add_flag(&format!("--wal-dir={}", wal.display()));
@@ -320,7 +320,7 @@ async fn restore_first(flags: &[&str]) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_members_fetch_the_data_of_a_restored_one() {
+async fn empty_members_fetch_data_from_restored_member() {
     let mut cluster = restore_first(&["--auto-rejoin"]).await;
     cluster.start_all();
     is_whole(&cluster, KEYS).await;
@@ -339,7 +339,7 @@ async fn member_bootstrapped_before_restored_peer_fetches_its_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_another_members_volume_is_refused() {
+async fn cloned_volume_of_another_member_is_rejected() {
     let mut cluster = three(&[]).await;
     fill(&cluster.members[0]).await;
     let [_, original, member] = &mut cluster.members[..] else { unreachable!() };

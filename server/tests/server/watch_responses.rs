@@ -37,7 +37,7 @@ fn puts(keys: impl Iterator<Item = String>, value_bytes: usize) -> pb::TxnReques
 
 /// With many streams and a small budget, the larger values are streamed instead of being encoded once.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watcher_that_keeps_up_gets_one_response_for_each_revision() {
+async fn synced_watcher_gets_one_response_per_revision() {
     let cluster = Cluster::alone(&["--memory-budget-bytes=67108864"]).await;
     let (member, kv) = (&cluster.members[0], cluster.members[0].kv());
     let mut watchers = join_all((0..64).map(|_| watch(member, 0))).await;

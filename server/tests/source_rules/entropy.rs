@@ -3,7 +3,7 @@
 /// The linker discards a function that nothing calls.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the linker option --wrap")]
-fn aws_lc_calls_the_function_that_disables_jitter_entropy() {
+fn jitter_entropy_override_is_linked() {
     let binary = std::fs::read(env!("CARGO_BIN_EXE_detcd")).expect("the binary was built");
     let mut symbols = binary.split(|byte| *byte == 0);
     assert!(

@@ -37,7 +37,7 @@ fn binary_has_no_seeded_bugs() {
 /// The binary under test has the feature, because `cargo test` unifies features across the workspace. `cargo build -p detcd`
 /// and `cargo install --path server` resolve them for that package alone, as `cargo tree` does here.
 #[test]
-fn only_the_simulator_enables_the_simulation_feature() {
+fn only_simulator_enables_simulation_feature() {
     let has_feature = |arguments: &[&str]| {
         let tree = std::process::Command::new(env!("CARGO"))
             .current_dir(env!("CARGO_MANIFEST_DIR"))

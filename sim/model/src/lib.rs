@@ -136,7 +136,7 @@ pub fn check(terms_max: u8, entries_max: u8, mut report: impl FnMut(String)) -> 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_rules_hold_in_one_term() {
+    fn invariants_hold_in_one_term() {
         if let Err(violation) = super::check(1, 1, drop) {
             panic!("{violation}");
         }

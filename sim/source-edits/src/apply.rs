@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_that_cannot_be_made_is_an_error() {
+    fn inapplicable_edit_is_rejected() {
         for (text, problem) in
             [("-five|+5", "not in f.rs"), ("-two|+2", "2 times"), ("+x", "nothing"), (" one", "nothing")]
         {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn two_edits_of_the_same_lines_are_an_error() {
+    fn overlapping_edits_are_rejected() {
         let found = edited(&["-one|-two|+x", "+y|-two|-three|+z"]).unwrap_err();
         assert!(found.contains("e0 and e1") && found.contains("f.rs"), "{found}");
     }

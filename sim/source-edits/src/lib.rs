@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_without_its_own_switch_is_refused() {
+    fn bug_without_own_switch_is_rejected() {
         let bug = |line: &str| checked(&format!("bug x\nA story.\n@@\n-two\n{line}\n"));
         assert_eq!(bug("+if crate::seeded::is_on(\"x\") {}"), Ok(()));
         let found = bug("+if crate::seeded::is_on(\"y\") {}").unwrap_err();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_has_a_unique_name_and_a_description() {
+    fn bug_requires_unique_name_and_description() {
         for (text, problem) in [
             (
                 "bug a

@@ -159,7 +159,7 @@ fn restores_metrics_and_retention_are_correct_under_faults() {
 }
 
 #[test]
-fn a_snapshot_is_not_restorable_while_reads_fail() {
+fn snapshot_is_not_restorable_while_reads_fail() {
     for replaces_a_lost_one in [0, 1] {
         simulate(replaces_a_lost_one, Some(&[]), |world| async move {
             let restorable = || world.state().processes[0].archiver.status().restorable;
@@ -184,7 +184,7 @@ fn a_snapshot_is_not_restorable_while_reads_fail() {
 }
 
 #[test]
-fn an_archive_recovers_if_it_is_deleted_and_begun_by_a_second_archiver() {
+fn deleted_archive_recovers_with_second_archiver() {
     for seed in seeds("ARCHIVE_SEEDS", 0..12) {
         simulate(seed, Some(&[]), |world| async move {
             let mut random = world.seed.stream("deletion");
@@ -206,7 +206,7 @@ fn an_archive_recovers_if_it_is_deleted_and_begun_by_a_second_archiver() {
 }
 
 #[test]
-fn chain_with_only_a_snapshot_counts_as_gap() {
+fn snapshot_only_chain_counts_as_gap() {
     simulate(0, Some(&[]), |world| async move {
         sleep_ms(5000).await;
         world.storage.create("chains/000003/snapshots/000000000002.db", "snapshot".into()).await.unwrap();
@@ -221,7 +221,7 @@ fn chain_with_only_a_snapshot_counts_as_gap() {
 }
 
 #[test]
-fn a_restore_within_an_outage_allows_for_a_clock_that_was_ahead() {
+fn restore_to_time_in_archiver_outage_tolerates_clock_skew() {
     const OUTAGE_MS: i64 = 12_000;
     let scenario = |world: Arc<World>| async move {
         world.host.member_error_ms.store(2500, Ordering::Relaxed);
@@ -284,7 +284,7 @@ fn later_of_two_archivers_exits() {
 }
 
 #[test]
-fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
+fn full_storage_evicts_oldest_backups_first() {
     for seed in seeds("ARCHIVE_SEEDS", 0..6) {
         simulate(seed, Some(&[]), |world| async move {
             world.kill_archivers(3_600_000);
@@ -364,7 +364,7 @@ fn outage_with_only_auth_changes_has_no_timestamps() {
 }
 
 #[test]
-fn retention_keeps_the_predecessor_of_a_corrupt_snapshot() {
+fn retention_keeps_predecessor_of_corrupt_snapshot() {
     for seed in seeds("ARCHIVE_SEEDS", 0..4) {
         simulate(seed, Some(&[]), |world| async move {
             sleep_ms(20_000).await;

@@ -29,7 +29,7 @@ async fn put(member: &MemberHandle, value_bytes: usize) -> i64 {
 }
 
 #[test]
-fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
+fn bulk_load_does_not_starve_other_connections() {
     // Every pair of members, whichever of them leads.
     for seed in 0..9 {
         let mut swarm = quiet();
@@ -50,7 +50,7 @@ fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
             assert!(
                 small < 20 && large < 30,
                 "seed {seed}: the writes came at positions {small} and {large} of a load that took {:?}; replay: cargo \
-                 test -p detcd-sim pass_a_bulk_load",
+                 test -p detcd-sim bulk_load_does_not_starve",
                 started.elapsed()
             );
         });
@@ -58,7 +58,7 @@ fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
 }
 
 #[test]
-fn sorted_reads_wait_for_memory_while_the_budget_changes() {
+fn sorted_reads_wait_for_memory_across_budget_changes() {
     in_cluster(quiet(), |cluster| async move {
         let _probes = [require_probe("read_waited_for_memory"), require_probe("memory_granted_after_a_wait")];
         let member = cluster.handle(0).expect("it is up");
@@ -99,7 +99,7 @@ fn sorted_reads_wait_for_memory_while_the_budget_changes() {
 }
 
 #[test]
-fn a_user_does_not_gain_by_opening_more_connections() {
+fn extra_connections_do_not_increase_user_share() {
     for place in 0..3 {
         in_cluster(quiet(), move |cluster| async move {
             let member = cluster.handle(place).expect("it is up");
@@ -124,7 +124,7 @@ fn a_user_does_not_gain_by_opening_more_connections() {
             let (_, position) = tokio::join!(load, late);
             assert!(
                 position < 30,
-                "member {place}: position {position}; replay: cargo test --test simulation more_connections"
+                "member {place}: position {position}; replay: cargo test --test simulation extra_connections"
             );
         });
     }

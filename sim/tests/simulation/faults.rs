@@ -96,7 +96,7 @@ fn member_restarts_after_sync_failure() {
 }
 
 #[test]
-fn a_member_replaces_corrupt_files_from_its_peers_unless_it_has_lost_its_identity() {
+fn corrupt_files_are_repaired_from_peers_unless_identity_is_lost() {
     for file in [DamagedFile::Log, DamagedFile::Snapshot, DamagedFile::Meta] {
         in_cluster(quiet(), move |cluster| async move {
             let damage = Damage::FlippedBit;
@@ -108,7 +108,7 @@ fn a_member_replaces_corrupt_files_from_its_peers_unless_it_has_lost_its_identit
 }
 
 #[test]
-fn a_member_with_a_corrupt_wal_stays_down_while_the_others_have_no_quorum() {
+fn member_with_corrupt_wal_stays_down_without_peer_quorum() {
     in_cluster(quiet(), |cluster| async move {
         cluster.hold(1);
         let (file, damage) = (DamagedFile::Log, Damage::FlippedBit);
@@ -118,7 +118,7 @@ fn a_member_with_a_corrupt_wal_stays_down_while_the_others_have_no_quorum() {
 }
 
 #[test]
-fn a_wiped_member_that_founds_its_cluster_again_cannot_take_part() {
+fn rebootstrapped_wiped_member_cannot_participate() {
     in_cluster(quiet(), |cluster| async move {
         inject(&cluster, Fault::Wipe { member: 0, stranger_after_ms: Some(100) }).await;
         assert!(cluster.node(0).is_some() && !cluster.machine(0).names("/data/member".as_ref()).is_empty());

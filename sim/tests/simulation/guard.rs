@@ -2,7 +2,7 @@
 
 #[cfg(not(madsim))]
 #[test]
-fn the_simulator_is_compiled_in() {
+fn simulator_is_compiled_in() {
     let set: Vec<&str> = ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_RUSTFLAGS"]
         .into_iter()
         .filter(|name| std::env::var_os(name).is_some())
@@ -16,7 +16,7 @@ fn the_simulator_is_compiled_in() {
 
 #[cfg(madsim)]
 #[test]
-fn the_simulator_is_compiled_in() {
+fn simulator_is_compiled_in() {
     let report = sim_core::runner::run(0).unwrap_or_else(|failure| panic!("{failure}"));
     assert!(report.events > 0, "a run without events");
 }

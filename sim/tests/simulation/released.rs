@@ -24,7 +24,7 @@ fn case_parses_losslessly_or_is_rejected() {
 }
 
 #[test]
-fn a_released_case_gives_the_same_run() {
+fn released_case_reproduces_same_run() {
     let released = detcd_sim::runner::run_twice(&Case::standard(1, 1000)).unwrap();
     assert_eq!(sim_core::runner::run_twice(&FullCase::standard(1, 1000)), Ok(released));
 }

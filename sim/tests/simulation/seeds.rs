@@ -74,7 +74,7 @@ fn det_tracing_does_not_change_run() {
 
 /// Not a unit test: one that runs a cluster would compile the whole simulator a second time.
 #[test]
-fn a_regression_case_must_name_and_reach_a_probe() {
+fn regression_case_must_name_and_reach_probe() {
     let mut case = Case::standard(1, 1);
     (case.swarm.members, case.calls_max) = (1, Some(1));
     assert!(corpus::check(&case).unwrap_err().contains("field reaches"));

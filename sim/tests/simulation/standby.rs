@@ -189,7 +189,7 @@ impl Scenario {
 }
 
 #[test]
-fn leases_are_held_until_an_authorized_application_uses_them() {
+fn leases_are_held_until_first_authorized_use() {
     for seed in seeds("STANDBY_SEEDS", 0..30) {
         let result = on_new_thread(seed, || {
             let simulator = Simulator::new(seed, Duration::from_secs(600));

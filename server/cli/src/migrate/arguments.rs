@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_credentials_go_only_to_their_own_endpoints() {
+    fn shared_credentials_are_scoped_to_their_endpoints() {
         for (from, expected) in [
             ("http://own:2", Some("admin")),
             ("own:1 --from-user x:y", Some("x")),

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_parsed_and_mistakes_are_rejected() {
+    fn addresses_are_parsed_and_validated() {
         for (text, client_url, peer_listen_url) in [
             ("m=10.0.0.1", "https://10.0.0.1:2379", "https://10.0.0.1:2380"),
             ("m=DB.example:4000", "https://db.example:4000", "https://0.0.0.0:4001"),

@@ -156,7 +156,7 @@ fn reload_uses_valid_keys_and_ignores_invalid_ones() {
 }
 
 #[test]
-fn the_revision_may_be_written_as_a_whole_float() {
+fn revision_claim_accepts_integral_float() {
     let key = EncodingKey::from_secret(&[7; 64]).unwrap();
     let tokens = by_secret(&[7; 64]);
     let header = jsonwebtoken::decode_header(tokens.sign(&identity(), 0).unwrap()).unwrap();

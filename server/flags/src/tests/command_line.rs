@@ -199,7 +199,7 @@ fn auto_compaction_and_quota() {
 }
 
 #[test]
-fn a_memory_budget_is_automatic_or_at_least_64_mib() {
+fn memory_budget_is_auto_or_at_least_64_mib() {
     let budget = |flag| run(&[flag], &[]).unwrap().memory_budget_bytes;
     assert_eq!(budget("--memory-budget-bytes=0"), None);
     assert_eq!(budget("--memory-budget-bytes=67108864"), Some(64 << 20));

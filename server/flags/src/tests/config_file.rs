@@ -236,7 +236,7 @@ fn oversized_or_deeply_nested_files_are_rejected() {
 }
 
 #[test]
-fn a_float_without_a_fraction_is_an_integer() {
+fn integral_float_is_accepted_as_integer() {
     let text =
         "quota-backend-bytes: 8.589934592e+09\nsnapshot-count: 20000.0\nwatch-progress-notify-interval: 5e9";
     let server = run_file(text).unwrap().server;
@@ -248,7 +248,7 @@ fn a_float_without_a_fraction_is_an_integer() {
 }
 
 #[test]
-fn a_byte_order_mark_selects_the_encoding() {
+fn byte_order_mark_selects_encoding() {
     let (marked, text) = ("\u{feff}name: é😀", "name: é😀");
     assert_eq!(yaml::decode(marked.as_bytes()).unwrap(), text);
     for unit in [u16::to_le_bytes, u16::to_be_bytes] {

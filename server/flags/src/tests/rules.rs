@@ -161,7 +161,7 @@ fn ignored_flag_warns_unless_set_to_default() {
 }
 
 #[test]
-fn all_alpha_and_all_beta_set_every_gate_of_their_stage() {
+fn all_alpha_and_all_beta_set_gates_by_stage() {
     let parsed = gates::parse("AllAlpha=true,LeaseCheckpoint=false").unwrap();
     assert_eq!((parsed["LeaseCheckpoint"], parsed["InitialCorruptCheck"]), (false, true));
     assert!(!parsed.contains_key("FastLeaseKeepAlive"));

@@ -86,7 +86,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     #[tokio::test]
-    async fn client_that_is_still_writing_receives_response() {
+    async fn client_receives_response_while_still_writing() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut socket = Linger::new(listener.accept().await.unwrap().0);

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_repeated_bdp_ack_on_a_quiet_connection_waits() {
+    async fn only_repeated_bdp_ack_on_quiet_connection_is_delayed() {
         let acks = &mut BdpAcks::default();
         assert!(!is_held(acks, &BDP_ACK), "the first");
         assert!(!is_held(acks, &[&BDP_ACK[..9], &[0; 8]].concat()), "a keepalive");

@@ -174,7 +174,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_slow_socket_gets_every_byte_in_order(
+        fn slow_socket_receives_all_bytes_in_order(
             writes in prop::collection::vec(any::<([Vec<u8>; 3], bool)>(), 0..10),
             socket_bytes in 1..400_usize,
             buffer_bytes_max in 1..400_usize,

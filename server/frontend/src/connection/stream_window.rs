@@ -139,7 +139,7 @@ mod tests {
     const SECOND_BYTES: usize = 100_000;
 
     #[tokio::test]
-    async fn a_stream_continues_after_its_window_shrinks_below_what_it_has_sent() {
+    async fn stream_continues_after_window_shrinks_below_sent_bytes() {
         let (client_end, server_end) = tokio::io::duplex(1 << 20);
         let client = async {
             let (mut requests, connection) = h2::client::handshake(client_end).await.unwrap();

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shared_limit_rejects_only_large_requests_and_only_while_it_is_exceeded() {
+    fn shared_limit_rejects_only_large_requests_while_exceeded() {
         let shared = Unread::new(300_000);
         let [one, other] = [(); 2].map(|()| shared.share(250_000));
         one.update(unread(0), unread(200_000));

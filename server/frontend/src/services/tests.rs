@@ -52,7 +52,7 @@ fn method_table_matches_descriptors() {
 }
 
 #[test]
-fn a_proxy_forwards_all_but_the_operations_service() {
+fn proxy_forwards_all_services_except_operations() {
     assert_eq!((listed(PROXY_METHODS, "detcdpb.").len(), PROXY_METHODS.len() + 1), (0, CLIENT_METHODS.len()));
 }
 

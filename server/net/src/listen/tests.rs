@@ -70,7 +70,7 @@ async fn stale_socket_file_is_replaced_and_removed_on_drop() {
 }
 
 #[tokio::test]
-async fn port_is_shared_only_if_all_listeners_set_reuse_port() {
+async fn port_sharing_requires_reuse_port_on_all_listeners() {
     let any = Url::parse("http://127.0.0.1:0").unwrap();
     let first = bind("listen-client-urls", std::slice::from_ref(&any), true).await.unwrap();
     let url = [Url::parse(&format!("http://{}", address(&first[0]))).unwrap()];
@@ -82,7 +82,7 @@ async fn port_is_shared_only_if_all_listeners_set_reuse_port() {
 }
 
 #[tokio::test]
-async fn localhost_is_bound_on_both_loopback_addresses_and_needs_ipv4() {
+async fn localhost_binds_both_loopbacks_and_requires_ipv4() {
     let holder = bind("flag", &[Url::parse("http://127.0.0.1:0").unwrap()], true).await.unwrap();
     let port = address(&holder[0]).port();
     let urls = ["localhost", "127.0.0.1"].map(|host| Url::parse(&format!("http://{host}:{port}")).unwrap());

@@ -275,7 +275,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_an_invalid_name_is_hidden_and_it_is_restored(
+        fn only_invalid_server_name_is_hidden_and_restored(
             (name, is_invalid) in prop_oneof![("[a-z]{1,9}:[0-9]{1,5}", Just(true)), ("[a-z]{1,9}|127[.]0[.]0[.]1", Just(false))],
             piece_bytes in 1..300_usize,
         ) {
@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn a_corrupt_or_truncated_hello_loses_no_byte(at in 0..105_usize, byte: u8, length in 0..110_usize) {
+        fn corrupt_or_truncated_hello_loses_no_bytes(at in 0..105_usize, byte: u8, length in 0..110_usize) {
             let mut sent = record(HANDSHAKE_RECORD, &hello("host:2379"));
             sent[at] = byte;
             sent.truncate(length);

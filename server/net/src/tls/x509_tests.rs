@@ -35,7 +35,7 @@ fn verify(chain: &[CertificateDer<'static>; 3]) -> Result<(), String> {
 }
 
 #[test]
-fn a_trust_anchor_is_checked_like_any_issuer() {
+fn trust_anchor_is_validated_like_other_issuers() {
     assert_eq!(verify(&chain(|_| {})), Ok(()));
     for (chain, cause) in [
         (chain(|root| root.is_ca = IsCa::ExplicitNoCa), "issuer is not a CA"),
@@ -86,7 +86,7 @@ fn mutual_issuers(issuer: &Issuer<'_, KeyPair>) -> Vec<CertificateDer<'static>> 
 
 /// The validator copies the path at each step of its search. If the search ran, it would reach the signature limit.
 #[test]
-fn certificates_that_no_trusted_ca_issued_are_not_searched() {
+fn path_search_skips_untrusted_certificates() {
     let (root_key, client_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let roots = Roots::new(&[named("root", CA).self_signed(&root_key).unwrap().der().clone()]);
     let root = Issuer::new(named("root", CA), root_key);
@@ -105,7 +105,7 @@ fn certificates_that_no_trusted_ca_issued_are_not_searched() {
 }
 
 #[test]
-fn copies_of_an_intermediate_do_not_count_towards_the_signature_limit() {
+fn duplicate_intermediates_do_not_exhaust_signature_limit() {
     let [root, intermediate, leaf] = chain(|_| {});
     let (roots, copies) = (Roots::new(&[root]), vec![parse(&intermediate).unwrap(); 120]);
     assert_eq!(roots.verify(&parse(&leaf).unwrap(), &copies, Purpose::Client, UnixTime::now()), Ok(()));
@@ -124,7 +124,7 @@ fn patched(mut der: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
 
 /// `x509-parser` ends a name at the first component that it cannot read. Go skips an empty one, and takes the last CN.
 #[test]
-fn a_subject_is_not_cut_short_at_a_malformed_component() {
+fn malformed_component_does_not_truncate_subject() {
     let mut params = named("root", IsCa::NoCa);
     params.distinguished_name.push(DnType::OrganizationName, "o");
     params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "alice");
@@ -144,7 +144,7 @@ fn a_subject_is_not_cut_short_at_a_malformed_component() {
 
 /// `x509-parser` ignores these tags. Go, and so a CA that is written in Go, ignores or rejects the field.
 #[test]
-fn a_field_with_the_wrong_tag_is_rejected() {
+fn field_with_wrong_tag_is_rejected() {
     let mut params = named("a", IsCa::NoCa);
     params.subject_alt_names = vec![SanType::IpAddress([10, 2, 0, 1].into())];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -174,7 +174,7 @@ fn a_field_with_the_wrong_tag_is_rejected() {
 
 /// Formatting an OID takes quadratic time, and the result is logged.
 #[test]
-fn an_oversized_algorithm_is_not_formatted() {
+fn oversized_algorithm_is_not_formatted() {
     let value = |tag: u8, content: &[u8]| {
         [&[tag, 0x82], &u16::try_from(content.len()).unwrap().to_be_bytes()[..], content].concat()
     };
@@ -185,7 +185,7 @@ fn an_oversized_algorithm_is_not_formatted() {
 }
 
 #[test]
-fn an_unsupported_key_is_named_by_its_curve_or_algorithm() {
+fn unsupported_key_error_names_curve_or_algorithm() {
     for (der, name) in [
         (&b"\x30\x16\x30\x10\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x0a\x03\x02\x00\x04"[..], "1.3.132.0.10"),
         (b"\x30\x0c\x30\x06\x06\x02\x2a\x03\x05\x00\x03\x02\x00\x00", "1.2.3"),
@@ -196,7 +196,7 @@ fn an_unsupported_key_is_named_by_its_curve_or_algorithm() {
 }
 
 #[test]
-fn an_explicit_policy_must_be_shared_by_the_chain() {
+fn explicit_policy_must_be_shared_by_chain() {
     let (a, b) = (&b"\x30\x06\x30\x04\x06\x02\x2a\x03"[..], &b"\x30\x06\x30\x04\x06\x02\x2a\x04"[..]);
     let any = &b"\x30\x08\x30\x06\x06\x04\x55\x1d\x20\x00"[..];
     let extension = |arc, value: &[u8]| CustomExtension::from_oid_content(&[2, 5, 29, arc], value.to_vec());

@@ -109,7 +109,7 @@ mod tests {
     use prost::Message;
 
     #[test]
-    fn a_transaction_shows_its_first_key_range_and_no_value() {
+    fn txn_summary_shows_first_key_range_without_values() {
         let of =
             |op| pb::TxnRequest { failure: vec![pb::RequestOp { request: Some(op) }], ..Default::default() };
         let put =

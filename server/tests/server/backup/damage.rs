@@ -36,7 +36,7 @@ fn flip_a_bit(file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_damaged_missing_or_foreign_object_fails_the_restore() {
+async fn corrupt_missing_or_foreign_object_fails_restore() {
     let (archive, other) =
         (Archive::of(&Cluster::alone(&[]).await).await, Archive::of(&Cluster::alone(&[]).await).await);
     for dir in ["log", "snapshots"] {
@@ -133,7 +133,7 @@ async fn corrupt_snapshot_is_skipped_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_that_vanishes_is_written_again() {
+async fn deleted_archive_is_recreated() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
     archive.start(&source, &[]);
     ctl(&source, "put key kept").unwrap();
@@ -145,7 +145,7 @@ async fn an_archive_that_vanishes_is_written_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_is_private_and_has_one_archiver() {
+async fn archive_directory_is_private_and_exclusive() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
     let earlier = Path::new(&archive.location).join("chains/000001/snapshots");
     fs::create_dir_all(&earlier).unwrap();
@@ -165,7 +165,7 @@ async fn a_directory_is_private_and_has_one_archiver() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_of_each_format_restores() {
+async fn every_archive_format_restores() {
     let fixtures: [&[u8]; 4] = [
         include_bytes!("../../releases/archive-1.tar.gz"),
         include_bytes!("../../releases/archive-2.tar.gz"),
@@ -190,7 +190,7 @@ async fn an_archive_of_each_format_restores() {
 
 /// Release bfecb36e wrote this archive with its clock a day ahead for three seconds, between revisions 2 and 3.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_step_in_format_1_fails_a_restore_by_time() {
+async fn clock_step_in_format_1_fails_restore_by_time() {
     let (archive, fixture) =
         (Archive::local(), &include_bytes!("../../releases/archive-1-clock-step.tar.gz")[..]);
     tar::Archive::new(flate2::read::GzDecoder::new(fixture)).unpack(archive.dir.path()).unwrap();

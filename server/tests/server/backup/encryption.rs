@@ -19,7 +19,7 @@ fn keygen(archive: &Archive, name: &str) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_private_key_reads_an_encrypted_archive() {
+async fn encrypted_archive_requires_private_key() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
     let ((encrypt_to, identity), (other_key, other_identity)) =
         (keygen(&archive, "key"), keygen(&archive, "other"));

@@ -14,7 +14,7 @@ async fn put(cluster: &Cluster, archive: &Archive, value: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_follows_restores_and_each_cluster_stays_restorable() {
+async fn archiver_follows_restores_and_keeps_each_cluster_restorable() {
     let (mut cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&cluster, &["--retention=9d"]);
     let (mut states, file) = (Vec::new(), save(&cluster.members[0]));
@@ -87,7 +87,7 @@ async fn trial_cluster_is_not_mistaken_for_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_at_other_site_is_not_successor_and_reused_revision_is_ambiguous() {
+async fn other_site_is_not_successor_and_reused_revision_is_ambiguous() {
     let (cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&cluster, &[]);
     let (first, second) = (put(&cluster, &archive, "kept").await, put(&cluster, &archive, "abandoned").await);

@@ -91,9 +91,9 @@ fn exported(archive: &Archive, revision: i64) -> Result<(i64, Keys), String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_at_any_revision_equals_the_model() {
+async fn restore_at_any_revision_matches_model() {
     let seed = std::env::var("BACKUP_SEED").map_or(1, |seed| seed.parse().unwrap());
-    println!("replay: BACKUP_SEED={seed} cargo test --test server a_restore_at_any_revision");
+    println!("replay: BACKUP_SEED={seed} cargo test --test server restore_at_any_revision");
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     let mut model =
         Model { states: vec![Keys::new(); 2], leases: BTreeSet::new(), random: Random::new(seed) };

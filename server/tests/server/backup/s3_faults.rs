@@ -130,7 +130,7 @@ async fn archive_in(bucket: Bucket) -> (Archive, Arc<Mutex<Bucket>>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_without_multipart_uploads_gets_whole_snapshots() {
+async fn snapshot_upload_works_without_multipart_support() {
     let source = Cluster::alone(&[]).await;
     let (mut archive, _) = archive_in(Bucket { lacks_multipart: true, ..Bucket::default() }).await;
     ctl(&source, "put key kept").unwrap();
@@ -140,7 +140,7 @@ async fn a_service_without_multipart_uploads_gets_whole_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_exits_if_only_small_objects_can_be_written() {
+async fn archiver_exits_if_large_uploads_fail() {
     let source = Cluster::alone(&[]).await;
     let (mut archive, _) = archive_in(Bucket { body_bytes_max: Some(10_000), ..Bucket::default() }).await;
     archive.start(&source, &[]);
@@ -149,7 +149,7 @@ async fn the_archiver_exits_if_only_small_objects_can_be_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_exits_if_a_revision_cannot_be_written() {
+async fn archiver_exits_if_revision_cannot_be_written() {
     let source = Cluster::alone(&[]).await;
     let (mut archive, _) = archive_in(Bucket { body_bytes_max: Some(100_000), ..Bucket::default() }).await;
     archive.start(&source, &[]);
@@ -161,7 +161,7 @@ async fn the_archiver_exits_if_a_revision_cannot_be_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_adapts_to_a_limited_service_and_retries_a_part() {
+async fn archiver_adapts_to_limited_service_and_retries_parts() {
     let (source, (mut archive, bucket)) = (Cluster::alone(&[]).await, archive_in(Bucket::default()).await);
     ctl(&source, "put key kept").unwrap();
     archive.start(&source, &["--snapshot-interval=10ms", "--retention-count=2"]);

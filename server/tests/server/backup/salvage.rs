@@ -232,7 +232,7 @@ async fn fault_in_running_member_loses_only_reported_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_that_verifies_restores_and_a_damaged_one_restores_nothing_wrong() {
+async fn damaged_archive_restores_correctly_or_fails_verification() {
     let scene = Scene::new(20, 20, true).await;
     let (location, saved) = (PathBuf::from(&scene.archive.location), scene.archive.dir.path().join("saved"));
     copy(&location, &saved);
@@ -255,7 +255,7 @@ async fn an_archive_that_verifies_restores_and_a_damaged_one_restores_nothing_wr
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_current_archive_replaces_all_values_and_index_runs_without_a_loss() {
+async fn current_archive_recovers_all_values_and_index_runs() {
     let mut scene = Scene::new(50, 50, false).await;
     for extensions in [&["val"][..], &["idx", "par"], &["val", "idx", "par"]] {
         copy(&scene.pristine(), &scene.data_dir());
@@ -278,7 +278,7 @@ async fn a_current_archive_replaces_all_values_and_index_runs_without_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_after_an_archive_that_begins_behind_the_checkpoint_are_kept() {
+async fn later_writes_are_kept_when_archive_starts_after_checkpoint() {
     let (mut cluster, mut archive) = (Cluster::alone(&["--snapshot-count=20"]).await, Archive::local());
     let data_dir = cluster.members[0].data_dir.clone();
     let indexes = || {
@@ -344,7 +344,7 @@ fn files_of(dir: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_sector_in_manifest_or_cleanly_closed_wal_loses_nothing() {
+async fn bad_sector_in_manifest_or_closed_wal_loses_nothing() {
     for (is_killed, extension, sectors) in [(true, "snap", &[0][..]), (false, "wal", &[0, 5])] {
         let (mut scene, _) = young_scene(is_killed).await;
         for path in files_of(&scene.data_dir(), extension) {
@@ -390,7 +390,7 @@ async fn skipping_lost_entries_loses_only_writes_in_bad_sector() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeat_of_the_last_archived_write_does_not_hide_the_writes_before_it() {
+async fn duplicate_of_last_archived_write_preserves_earlier_writes() {
     let (mut scene, _) = young_scene(true).await;
     scene.start().await;
     scene.cluster.members[0].kv().put(put("key/40", vec![40; VALUE_BYTES])).await.unwrap();
@@ -406,7 +406,7 @@ async fn a_repeat_of_the_last_archived_write_does_not_hide_the_writes_before_it(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_changes_no_file() {
+async fn dry_run_modifies_no_files() {
     let scene = Scene::new(40, 40, false).await;
     let contents = || {
         Vec::from_iter(files_in(&scene.data_dir()).into_iter().map(|path| (fs::read(&path).unwrap(), path)))
@@ -425,7 +425,7 @@ async fn a_dry_run_changes_no_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_salvage_refuses_the_archive_of_another_member() {
+async fn salvage_rejects_archive_of_another_member() {
     let (mut scene, other) = (Scene::new(20, 20, false).await, Scene::new(30, 30, false).await);
     scene.archive.location.clone_from(&other.archive.location);
     assert!(scene.salvage(true).unwrap_err().contains("is not of the member"));
@@ -465,7 +465,7 @@ async fn archiver_rejects_diverged_history_with_same_last_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_member_that_loses_its_wal_directory_saves_its_keys_before_it_exits() {
+async fn member_saves_keys_before_exit_on_wal_directory_loss() {
     for is_written_to in [false, true] {
         let (mut scene, expected) = young_scene(true).await;
         let wal = scene.data_dir().join("member/wal");

@@ -54,7 +54,7 @@ async fn client_receives_response_although_body_is_unread() {
 }
 
 #[tokio::test]
-async fn a_client_that_closes_its_sending_side_gets_the_whole_response() {
+async fn half_closed_client_receives_full_response() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let post = async |path: &str, body: &str| {
@@ -79,7 +79,7 @@ async fn a_client_that_closes_its_sending_side_gets_the_whole_response() {
 }
 
 #[tokio::test]
-async fn a_connection_survives_a_body_whose_end_arrives_late() {
+async fn connection_survives_delayed_end_of_body() {
     let cluster = Cluster::alone(&[]).await;
     let mut stream = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
     stream.set_nodelay(true).unwrap();

@@ -26,7 +26,7 @@ async fn count(member: &Process) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_concurrent_puts_than_fit_in_memory_are_all_stored() {
+async fn concurrent_puts_exceeding_memory_budget_all_succeed() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     for (connections, puts, value_bytes) in [(1, 300, 100_000), (1, 100, 1_000_000), (100, 100, 900_000)] {
@@ -42,7 +42,7 @@ async fn more_concurrent_puts_than_fit_in_memory_are_all_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compressed_and_json_puts_wait_too() {
+async fn compressed_and_json_puts_wait_for_memory() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     let (connection, value) = (Connection::to(member).await, vec![7; 500_000]);
@@ -85,7 +85,7 @@ async fn small_puts_overtake_unfinished_uploads_on_same_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_request_gets_a_wide_window() {
+async fn large_request_gets_large_flow_control_window() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let request = framed(&put("key/large", vec![7; 1_400_000]));
     let mut call = Connection::to(&cluster.members[0]).await.begin(head(PUT)).await;
@@ -101,7 +101,7 @@ async fn a_large_request_gets_a_wide_window() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_continue_on_a_connection_whose_writes_are_stuck() {
+async fn blocked_writes_do_not_stall_reads_on_same_connection() {
     let cluster = Cluster::of_three(&[BUDGET, "--election-timeout=5000"]).await;
     let leader = cluster.leader().await;
     let mut connection = Connection::to(&cluster.members[leader]).await;
@@ -122,7 +122,7 @@ async fn reads_continue_on_a_connection_whose_writes_are_stuck() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_that_stop_sending_do_not_keep_the_memory() {
+async fn stalled_senders_release_request_memory() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     let mut stalled = Vec::new();

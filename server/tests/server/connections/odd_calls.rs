@@ -168,7 +168,7 @@ async fn compressed_request_gets_compressed_response() {
 }
 
 #[tokio::test]
-async fn a_message_that_inflates_beyond_the_limit_is_refused() {
+async fn oversized_decompressed_message_is_rejected() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let call = || head(PUT).header("grpc-encoding", "gzip");
@@ -183,7 +183,7 @@ async fn a_message_that_inflates_beyond_the_limit_is_refused() {
 }
 
 #[tokio::test]
-async fn a_transaction_beyond_the_nesting_limit_is_rejected_in_one_line() {
+async fn txn_beyond_nesting_limit_gets_one_line_error() {
     use detcd::pb::{RequestOp, TxnRequest, request_op::Request};
     let of = |op| TxnRequest { success: vec![RequestOp { request: Some(op) }], ..Default::default() };
     let innermost = of(Request::RequestPut(detcd_testkit::put("a", "1")));

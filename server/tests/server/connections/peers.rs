@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 #[tokio::test]
-async fn ten_thousand_small_frames_do_not_end_a_peers_connection() {
+async fn peer_connection_survives_many_small_frames() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = connect_to(&cluster.members[0].peer_url).await;
     let mut call = connection.begin(head("/detcd.peer.Peer/Messages")).await;
@@ -24,7 +24,7 @@ async fn ten_thousand_small_frames_do_not_end_a_peers_connection() {
 }
 
 #[tokio::test]
-async fn the_connections_of_a_peer_port_are_bounded() {
+async fn peer_port_connections_are_bounded() {
     let cluster = Cluster::alone(&[]).await;
     let address = cluster.members[0].peer_url.strip_prefix("http://").unwrap().to_owned();
     let mut connections = Vec::new();
@@ -40,7 +40,7 @@ async fn the_connections_of_a_peer_port_are_bounded() {
 }
 
 #[tokio::test]
-async fn long_lists_and_large_frames_of_an_unknown_sender_are_rejected_before_they_are_decoded() {
+async fn oversized_input_from_unknown_sender_is_rejected_before_decoding() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = connect_to(&cluster.members[0].peer_url).await;
     let wanted = Some(Wanted::Values(WantedValues { values: vec![WantedValue::default(); 2000] }));

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 #[tokio::test]
-async fn only_client_that_ignores_pings_is_disconnected() {
+async fn ping_timeout_disconnects_only_unresponsive_client() {
     let cluster = Cluster::alone(&["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=500ms"]).await;
     let mut answering = Connection::to(&cluster.members[0]).await;
     let mut silent = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();

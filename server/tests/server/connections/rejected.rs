@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test]
-async fn the_authority_of_clientv3_3_5_0_is_logged() {
+async fn malformed_authority_from_clientv3_3_5_0_is_logged() {
     let cluster = Cluster::alone(&[]).await;
     // HPACK: POST and http from the static table, then literal values for :path and :authority.
     let mut fields = vec![0x83, 0x86];
@@ -29,7 +29,7 @@ async fn the_authority_of_clientv3_3_5_0_is_logged() {
 }
 
 #[tokio::test]
-async fn a_server_name_with_a_port_gets_a_server_hello() {
+async fn server_name_with_port_gets_server_hello() {
     let (cluster, url) = super::tls::with_tls_and_without(&["--auto-tls".to_owned()]).await;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();

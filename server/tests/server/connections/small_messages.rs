@@ -9,7 +9,7 @@ use detcd_testkit::{Cluster, Process};
 use tokio::net::TcpStream;
 
 #[tokio::test]
-async fn twenty_five_thousand_renewals_on_one_stream_are_all_answered() {
+async fn many_renewals_on_one_stream_all_get_responses() {
     const RENEWALS: usize = 25_000;
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
@@ -41,7 +41,7 @@ fn cancel(watch_id: i64) -> pb::WatchRequest {
 }
 
 #[tokio::test]
-async fn ten_thousand_watches_are_created_and_cancelled_on_one_stream() {
+async fn one_stream_creates_and_cancels_many_watches() {
     const WATCHES: i64 = 10_000;
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;

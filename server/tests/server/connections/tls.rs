@@ -123,7 +123,7 @@ fn borrowed(flags: &[String]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn one_port_serves_grpc_and_http_with_and_without_tls() {
+async fn single_port_multiplexes_grpc_http_tls_and_plaintext() {
     let site = Site::new();
     let (cluster, url) = with_tls_and_without(&site.flags("", &[])).await;
     cluster.members[0].kv().put(put("plain", "1")).await.unwrap();
@@ -153,7 +153,7 @@ async fn one_port_serves_grpc_and_http_with_and_without_tls() {
 }
 
 #[tokio::test]
-async fn clients_without_the_right_certificate_are_rejected() {
+async fn clients_without_valid_certificate_are_rejected() {
     let site = Site::new();
     let flags =
         site.flags("", &["client-cert-auth=true", "trusted-ca-file=DIR/ca.pem", "client-crl-file=DIR/crl"]);
@@ -228,7 +228,7 @@ async fn certificate_identifies_user_unless_call_has_token() {
 }
 
 #[tokio::test]
-async fn certificates_are_renewed_while_a_member_runs() {
+async fn certificates_are_reloaded_at_runtime() {
     let site = Site::new();
     let (_cluster, url) = with_tls_and_without(&site.flags("", &[])).await;
     let mut before = site.kv(&url, None).await;

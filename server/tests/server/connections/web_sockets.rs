@@ -24,7 +24,7 @@ async fn upgrade(url: &str, headers: &str) -> (String, TcpStream) {
 }
 
 #[tokio::test]
-async fn the_origin_is_checked_and_the_call_is_audited() {
+async fn origin_is_checked_and_call_is_audited() {
     let cluster = Cluster::alone(&["--cors=http://app.test", "--auth-audit"]).await;
     let member = &cluster.members[0];
     for (origin, status) in [

@@ -160,7 +160,7 @@ async fn unwritable_directory_fails_startup() {
 }
 
 #[tokio::test]
-async fn an_interrupted_first_start_leaves_nothing_behind() {
+async fn interrupted_first_start_is_cleaned_up() {
     let dir = TempDir::new().unwrap();
     std::fs::create_dir_all(dir.path().join("member.tmp/wal")).unwrap();
     std::fs::create_dir_all(dir.path().join("member.tmp/snap")).unwrap();

@@ -84,7 +84,7 @@ async fn hashes_after_restart(source: &Path, log_bytes_max: usize) -> BTreeMap<u
 }
 
 #[tokio::test]
-async fn a_member_recovers_the_same_state_at_any_bound() {
+async fn recovered_state_is_independent_of_log_memory_limit() {
     let source = with_long_wal().await;
     let unstreamed = hashes_after_restart(source.path(), usize::MAX).await;
     assert_eq!(unstreamed.keys().next(), Some(&1));
@@ -99,7 +99,7 @@ async fn a_member_recovers_the_same_state_at_any_bound() {
 
 /// Otherwise a member that restarts often would never write a snapshot.
 #[tokio::test]
-async fn replayed_commands_count_towards_the_next_snapshot() {
+async fn replayed_commands_count_towards_next_snapshot() {
     let dir = with_long_wal().await;
     let mut config = config(dir.path(), LOG_BYTES_MAX);
     config.engine.snapshot_commands_min = PUTS as u64;
@@ -110,7 +110,7 @@ async fn replayed_commands_count_towards_the_next_snapshot() {
 }
 
 #[tokio::test]
-async fn force_new_cluster_keeps_the_replayed_writes() {
+async fn force_new_cluster_keeps_replayed_writes() {
     let dir = with_long_wal().await;
     let member = starting(config(dir.path(), LOG_BYTES_MAX)).await.unwrap();
     Keys::of(&member).await;
@@ -153,7 +153,7 @@ async fn commit_entry(dir: &Path, data: Vec<u8>) -> u64 {
 }
 
 #[tokio::test]
-async fn an_entry_of_a_later_format_stops_the_start_at_any_bound() {
+async fn newer_format_entry_fails_startup_at_any_log_limit() {
     let source = with_long_wal().await;
     let found = FORMAT_MAX + 1;
     let index = commit_entry(source.path(), vec![found]).await;
@@ -172,7 +172,7 @@ async fn an_entry_of_a_later_format_stops_the_start_at_any_bound() {
 }
 
 #[tokio::test]
-async fn an_entry_that_cannot_be_decoded_is_reported() {
+async fn undecodable_entry_is_reported() {
     let dir = with_long_wal().await;
     let index = commit_entry(dir.path(), vec![FORMAT_MAX]).await;
     let error = starting(config(dir.path(), 0)).await.unwrap_err().to_string();

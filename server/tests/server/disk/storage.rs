@@ -84,7 +84,7 @@ async fn flushes_and_cleanups_lose_no_acknowledged_write() {
 }
 
 #[tokio::test]
-async fn an_interrupted_conversion_in_either_direction_loses_nothing() {
+async fn interrupted_conversion_in_either_direction_loses_no_data() {
     let machine = Machine::with(&Tree::from([("/data".into(), None)]));
     write_and_clean_up(&machine).await;
     let all_begin_with =
@@ -110,7 +110,7 @@ async fn an_interrupted_conversion_in_either_direction_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_conversion_that_fills_the_disk_can_be_repeated() {
+async fn conversion_can_be_retried_after_disk_full() {
     let machine = Machine::with(&Tree::from([("/data".into(), None)]));
     write_and_clean_up(&machine).await;
     machine.has_room_for(Some(machine.left(Kept::All, Kept::All).values().flatten().map(Vec::len).sum()));
@@ -123,7 +123,7 @@ async fn a_conversion_that_fills_the_disk_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn an_interrupted_conversion_to_format_2_loses_nothing() {
+async fn interrupted_conversion_to_format_2_loses_no_data() {
     let machine = Machine::with(&Tree::from([("/data".into(), None)]));
     write_and_clean_up(&machine).await;
     machine.remember();

@@ -40,7 +40,7 @@ async fn start(machine: &Machine) -> Result<Inspection, String> {
 }
 
 #[tokio::test]
-async fn an_interrupted_migration_resumes_with_the_same_result() {
+async fn interrupted_migration_resumes_with_same_result() {
     let tree = released("m1");
     let machine = Machine::with(&tree);
     machine.remember();
@@ -62,7 +62,7 @@ async fn an_interrupted_migration_resumes_with_the_same_result() {
 }
 
 #[tokio::test]
-async fn corruption_or_a_full_disk_leaves_the_released_files_unchanged() {
+async fn corruption_or_full_disk_leaves_old_files_unchanged() {
     let snapshot = "/data/member/snap/0000000000000001-0000000000000001.snap";
     for (file, offset) in
         [(SEGMENT, Some(50)), (SEGMENT, Some(500)), (snapshot, Some(50)), ("upgrade.wal.tmp", None)]
@@ -81,7 +81,7 @@ async fn corruption_or_a_full_disk_leaves_the_released_files_unchanged() {
 }
 
 #[tokio::test]
-async fn a_torn_tail_and_a_corrupt_newest_snapshot_lose_nothing() {
+async fn torn_tail_and_corrupt_newest_snapshot_lose_no_data() {
     let mut tree = released("m2");
     let expected = start(&Machine::with(&tree)).await.unwrap();
     tree.insert(
@@ -93,7 +93,7 @@ async fn a_torn_tail_and_a_corrupt_newest_snapshot_lose_nothing() {
 }
 
 #[tokio::test]
-async fn a_snapshot_beyond_the_wal_is_adopted_as_the_release_did() {
+async fn snapshot_ahead_of_wal_is_adopted_on_upgrade() {
     let mut tree = released("m1");
     tree.get_mut(Path::new(SEGMENT)).unwrap().as_mut().unwrap()[200..].fill(0);
     let Inspection { applied: (index, term), term: current_term, .. } =

@@ -226,7 +226,7 @@ async fn segment_truncated_at_any_length_is_rejected() {
 
 /// The next segment carries the checksum of the closing record: it must be durable by then.
 #[tokio::test]
-async fn a_closing_record_is_durable_before_the_next_segment_begins() {
+async fn closing_record_is_durable_before_next_segment_starts() {
     let dir = TempDir::new().unwrap();
     let (disk, counts) = counted(real_disk());
     let config = config(dir.path(), 1024);

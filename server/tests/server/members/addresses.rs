@@ -21,7 +21,7 @@ async fn peer_urls_are_compared_after_resolution() {
 }
 
 #[tokio::test]
-async fn a_member_at_a_new_address_serves_and_updates_itself() {
+async fn moved_member_serves_and_updates_its_address() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.agreed().await;
     let moved = &mut cluster.members[2];
@@ -44,7 +44,7 @@ async fn a_member_at_a_new_address_serves_and_updates_itself() {
 }
 
 #[tokio::test]
-async fn public_ids_are_not_enough_to_receive_the_messages_of_a_member() {
+async fn public_ids_do_not_grant_access_to_peer_messages() {
     let mut cluster = Cluster::of_three(&[]).await;
     let callee = cluster.agreed().await;
     let stopped = cluster.members[2].inspect().await.unwrap().member;

@@ -32,7 +32,7 @@ async fn is_waiting(member: &Process) -> bool {
 }
 
 #[tokio::test]
-async fn a_slow_survivor_is_awaited() {
+async fn bootstrap_waits_for_slow_survivor() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.agreed().await;
     cluster.members[2].signal(Signal::STOP);
@@ -51,7 +51,7 @@ async fn a_slow_survivor_is_awaited() {
 }
 
 #[tokio::test]
-async fn strict_bootstrap_waits_for_a_survivor_that_is_down() {
+async fn strict_bootstrap_waits_for_unreachable_survivor() {
     let mut cluster = Cluster::of_three(&["--strict-bootstrap"]).await;
     // The write makes the commit index of the members' attributes durable.
     cluster.members[2].kv().put(detcd_testkit::put("a", "1")).await.unwrap();
@@ -66,7 +66,7 @@ async fn strict_bootstrap_waits_for_a_survivor_that_is_down() {
 }
 
 #[tokio::test]
-async fn strict_bootstrap_joins_a_cluster_that_added_the_member() {
+async fn strict_bootstrap_joins_existing_cluster_after_member_add() {
     let cluster = Cluster::alone(&["--strict-bootstrap"]).await;
     let mut learner = cluster.newcomer("m2", &["--initial-cluster-state=new", "--strict-bootstrap"]);
     let added = add_learner(&cluster.members[0], &learner.peer_url).await.unwrap();

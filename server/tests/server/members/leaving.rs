@@ -26,7 +26,7 @@ async fn has_left(member: &mut Process) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_and_a_follower_are_removed() {
+async fn leader_and_follower_can_be_removed() {
     let mut cluster = Cluster::of_three(&[AT_ONCE]).await;
     let leader = cluster.leader().await;
     let mut member = cluster.members.remove(leader);

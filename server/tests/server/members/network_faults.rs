@@ -41,7 +41,7 @@ async fn accepts_a_write(member: &Process) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_arrives_at_the_only_peer_url_that_works() {
+async fn snapshot_transfer_falls_back_to_working_peer_url() {
     let mut cluster = founder().await;
     let (new, hole, (frozen, _listener)) =
         (cluster.newcomer("m2", &QUICK), BlackHole::new().await, unresponsive());
@@ -56,7 +56,7 @@ async fn a_snapshot_arrives_at_the_only_peer_url_that_works() {
 
 /// The cluster cannot commit without the new member, so it cannot record its incarnation before it reaches it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_peer_port_is_firewalled_joins() {
+async fn member_with_firewalled_peer_port_can_join() {
     let mut cluster = founder().await;
     let (new, firewall) = (cluster.newcomer("m2", &QUICK), BlackHole::new().await);
     join(&mut cluster, new, vec![firewall.url()]).await;
@@ -71,7 +71,7 @@ async fn a_member_whose_peer_port_is_firewalled_joins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_link_is_measured_and_a_silent_one_is_abandoned() {
+async fn slow_link_is_measured_and_silent_link_is_dropped() {
     let mut cluster = Cluster::alone(&[AT_ONCE, "--heartbeat-interval=20", "--election-timeout=500"]).await;
     let new = cluster.newcomer("m2", &["--heartbeat-interval=20", "--election-timeout=500"]);
     let relay = Relay::to(&new.peer_url, Duration::from_millis(30)).await;
@@ -93,7 +93,7 @@ async fn a_slow_link_is_measured_and_a_silent_one_is_abandoned() {
 }
 
 #[tokio::test]
-async fn a_subscription_ends_when_the_member_publishes_another_incarnation() {
+async fn subscription_ends_on_new_member_incarnation() {
     let cluster = Cluster::alone(&QUICK).await;
     let (founder, mut new) = (&cluster.members[0], cluster.newcomer("m2", &QUICK));
     let from = add_learner(founder, &new.peer_url).await.unwrap().member.unwrap().id;
@@ -122,7 +122,7 @@ int getaddrinfo(const char *host, const char *service, const void *hints, void *
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn a_cluster_forms_although_dns_is_slow() {
+async fn cluster_forms_despite_slow_dns() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("slow.c"), SLOW_DNS).unwrap();
     let arguments = ["-shared", "-fPIC", "-o", "slow.so", "slow.c", "-ldl"];
@@ -140,7 +140,7 @@ async fn a_cluster_forms_although_dns_is_slow() {
 
 /// The relay's delay makes the transfer of 24 MiB take seconds. The members run with a thread for the main loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_transfer_resumes_after_a_restart_of_either_member() {
+async fn snapshot_transfer_resumes_after_either_member_restarts() {
     let flags = [AT_ONCE, "--memory-budget-bytes=67108864"];
     let mut cluster = Cluster::alone(&flags).await;
     let value = |number: u8| vec![number; 128 * 1024];

@@ -29,7 +29,7 @@ async fn assert_replaced(member: &Process, old_id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replacement_resumes_and_accepts_the_old_flags() {
+async fn replacement_is_resumable_and_accepts_old_flags() {
     let mut cluster = Cluster::of(3, &[]);
     cluster.start_all();
     let [first, _, lost] = &mut cluster.members[..] else { unreachable!() };
@@ -46,7 +46,7 @@ async fn a_replacement_resumes_and_accepts_the_old_flags() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_member_rejoins_once_there_is_a_quorum() {
+async fn wiped_member_rejoins_once_quorum_is_available() {
     let mut cluster = Cluster::of_three(&["--auto-rejoin"]).await;
     until_it_succeeds(&cluster.members[0], "put key value").await;
     let [_, down, lost] = &mut cluster.members[..] else { unreachable!() };
@@ -61,7 +61,7 @@ async fn a_wiped_member_rejoins_once_there_is_a_quorum() {
 
 /// Being killed by the signal is not enough, because PID 1 would not be.
 #[tokio::test]
-async fn a_member_that_waits_to_bootstrap_handles_sigterm() {
+async fn sigterm_is_handled_while_waiting_to_bootstrap() {
     let mut cluster = Cluster::of(3, &["--strict-bootstrap"]);
     let member = &mut cluster.members[0];
     member.start();

@@ -21,7 +21,7 @@ async fn await_degraded(member: &Process, expected: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stale_member_does_not_lead_and_the_witness_has_no_data() {
+async fn stale_member_is_not_elected_and_witness_stores_no_data() {
     let mut cluster =
         Cluster::of(3, &["--initial-cluster-witness=m3", "--learner-serves-reads", "--bcrypt-cost=4"]);
     cluster.start_all();
@@ -58,7 +58,7 @@ async fn the_stale_member_does_not_lead_and_the_witness_has_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_witness_that_was_added_as_a_data_member_does_not_start() {
+async fn witness_added_as_data_member_fails_to_start() {
     let mut cluster = Cluster::of(2, &[]);
     cluster.start_all();
     let mut witness = cluster.newcomer("m3", &["--initial-cluster-witness=m3"]);

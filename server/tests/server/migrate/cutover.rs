@@ -200,7 +200,7 @@ async fn clients_keep_address_and_writes_across_cutover_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_is_rolled_back_if_the_old_cluster_does_not_stop() {
+async fn cutover_rolls_back_if_old_cluster_keeps_running() {
     let host = Host::new().await;
     let old_id = host.write("first").await;
     for (command, cause) in
@@ -215,7 +215,7 @@ async fn a_switch_is_rolled_back_if_the_old_cluster_does_not_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_part_of_a_stop_command_outlives_its_rollback() {
+async fn rollback_kills_all_stop_command_processes() {
     let host = Host::new().await;
     let late = host.dir.path().join("late");
     // The command's output ends only when all its processes have.
@@ -225,7 +225,7 @@ async fn no_part_of_a_stop_command_outlives_its_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_switch_is_aborted_or_finished() {
+async fn killed_cutover_can_be_aborted_or_completed() {
     let mut host = Host::new().await;
     let old_id = host.write("first").await;
     for (flags, switches) in [(&["--abort"][..], false), (&["--cutover", "--yes"], true)] {
@@ -240,7 +240,7 @@ async fn a_killed_switch_is_aborted_or_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_that_is_not_confirmed_or_not_safe_pauses_no_client() {
+async fn unconfirmed_or_unsafe_cutover_pauses_no_clients() {
     let host = Host::new().await;
     let unconfirmed = migrate(host.old(), host.shadow(), &["--cutover", "--stop-command=true"]);
     assert_ends(unconfirmed, false, "pass --yes").await;
@@ -252,7 +252,7 @@ async fn a_switch_that_is_not_confirmed_or_not_safe_pauses_no_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_back_lifts_a_fence_that_has_arrived_late() {
+async fn reverse_cutover_lifts_late_fence() {
     let mut host = Host::new().await;
     let old_id = host.write("first").await;
     assert!(host.operate(host.cutover(&[])).await.0);
@@ -272,7 +272,7 @@ async fn a_switch_back_lifts_a_fence_that_has_arrived_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probes_metrics_and_the_doctor_show_a_closed_cluster() {
+async fn probes_metrics_and_doctor_report_closed_cluster() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     for (phase, attempt) in [Phase::Shadow, Phase::Closed, Phase::Open].into_iter().zip(1..) {

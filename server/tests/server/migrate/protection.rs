@@ -20,7 +20,7 @@ async fn lease_count(member: &Process) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_start_command_needs_a_record_and_a_confirmation() {
+async fn start_command_requires_cutover_record_and_confirmation() {
     let mut host = Host::new().await;
     let (started, start) = host.request("start");
     let flags =
@@ -44,7 +44,7 @@ async fn the_start_command_needs_a_record_and_a_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_back_opens_only_the_reviewed_cluster() {
+async fn reverse_cutover_opens_only_reviewed_cluster() {
     let mut host = Host::new().await;
     assert!(host.operate(host.cutover(&[])).await.0);
     host.write("new").await;
@@ -69,7 +69,7 @@ async fn a_switch_back_opens_only_the_reviewed_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_replay_to_etcd_ends_with_a_fence() {
+async fn every_replay_to_etcd_ends_with_fence() {
     let mut host = Host::new().await;
     assert!(host.operate(host.cutover(&[])).await.0);
     host.start_old_at(format!("http://127.0.0.1:{}", free_port()));
@@ -102,7 +102,7 @@ async fn partly_failed_start_command_returns_clients_and_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_takes_over_addresses_never_founds_a_cluster() {
+async fn member_with_address_takeover_never_bootstraps_cluster() {
     let mut cluster = Cluster::of(1, &[&format!("--take-over-client-urls=http://127.0.0.1:{}", free_port())]);
     cluster.start_all();
     assert!(!cluster.members[0].ended().await.success());
@@ -111,7 +111,7 @@ async fn a_member_that_takes_over_addresses_never_founds_a_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_that_would_not_move_fails_the_check() {
+async fn uncovered_listen_address_fails_cutover_check() {
     let mut host = Host::new().await;
     let (public_url, other) = (host.public_url.clone(), format!("127.0.0.1:{}", free_port()));
     host.start_old_at(format!("{public_url},http://{other}"));
@@ -122,7 +122,7 @@ async fn an_address_that_would_not_move_fails_the_check() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_from_the_environment_is_found_on_the_host() {
+async fn listen_address_from_environment_is_detected() {
     let mut host = Host::new().await;
     let (public_url, old) = (host.public_url.clone(), &mut host.clusters[0].members[0]);
     let other = format!("127.0.0.2:{}", free_port());
@@ -135,7 +135,7 @@ async fn an_address_from_the_environment_is_found_on_the_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_after_the_first_member_has_stopped_cancels_the_switch() {
+async fn write_after_first_member_stops_cancels_cutover() {
     let (mut old, mut shadow, dir) =
         (Cluster::of_three(&[]).await, Cluster::of(1, &[]), tempfile::tempdir().unwrap());
     let file = written(&dir, &backup(&old.members[0]).await);
@@ -167,7 +167,7 @@ async fn a_write_after_the_first_member_has_stopped_cancels_the_switch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn auth_is_copied_with_its_hashes() {
+async fn auth_is_copied_with_password_hashes() {
     let mut host = Host::new().await;
     for line in [
         "user add root:r",
@@ -201,7 +201,7 @@ async fn auth_is_copied_with_its_hashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_notices_that_the_trial_has_stopped() {
+async fn doctor_reports_stopped_trial() {
     let host = Host::new().await;
     let warns = || {
         let report =

@@ -88,7 +88,7 @@ impl Host {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_kind_of_configuration_gives_the_same_settings() {
+async fn all_config_sources_yield_same_settings() {
     let host = Host::new().await;
     let yaml = host.write("etcd.yaml", &host.settings(|name, value| format!("{name}: {value}")));
     let mut plans = Vec::new();
@@ -118,7 +118,7 @@ async fn each_kind_of_configuration_gives_the_same_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_of_the_running_process_and_of_the_operator_are_kept() {
+async fn running_process_and_operator_settings_are_preserved() {
     let host = Host::new().await;
     host.env_file();
     let file = host.write("partial", &host.read("etc/default/etcd").replace("ETCD_MAX_TXN_OPS", "# "));
@@ -132,7 +132,7 @@ async fn settings_of_the_running_process_and_of_the_operator_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_hosts_file_and_another_members_files_are_refused() {
+async fn files_of_other_hosts_or_members_are_rejected() {
     let host = Host::new().await;
     let (file, own) = (host.env_file(), host.read("etc/default/etcd"));
     let elsewhere = own.replace(&host.old().client_url, &format!("http://127.0.0.1:{}", free_port()));
@@ -148,7 +148,7 @@ async fn another_hosts_file_and_another_members_files_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_script_signals_only_etcds_unit_or_pod_and_restores_its_file() {
+async fn script_signals_only_etcd_and_restores_its_config() {
     for is_pod in [false, true] {
         let host = Host::new().await;
         let (flag, file, kill) = match is_pod {
@@ -176,7 +176,7 @@ async fn the_script_signals_only_etcds_unit_or_pod_and_restores_its_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_derived_member_takes_over_the_metrics_port_without_serving_keys_there() {
+async fn shadow_takes_over_metrics_port_without_exposing_keys() {
     let mut host = Host::new().await;
     assert_ends(host.shadow("--env-file", &host.env_file()), true, "m1 has its data").await;
     let mut shadow = Cluster::of(1, &[]);

@@ -36,7 +36,7 @@ async fn expires(member: &Process) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migrate_may_start_after_a_ttl_and_then_ends_the_standby() {
+async fn migrate_after_lease_ttl_succeeds_and_ends_standby() {
     let (source, _renewing) = source_with_live_lease().await;
     let mut target = restored_from(&source.members[0], 1, &[]).await;
     let (source, target) = (&source.members[0], &mut target.members[0]);
@@ -55,7 +55,7 @@ async fn migrate_may_start_after_a_ttl_and_then_ends_the_standby() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_a_follower_pause_or_end_the_standby() {
+async fn follower_clients_pause_or_end_standby() {
     let (source, _renewing) = source_with_live_lease().await;
     for writes in [false, true] {
         let target =
@@ -73,7 +73,7 @@ async fn clients_of_a_follower_pause_or_end_the_standby() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expiring_leases_are_not_blamed_on_clients() {
+async fn lease_expiry_is_not_attributed_to_clients() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     // For half a minute, no second passes without an expiry.

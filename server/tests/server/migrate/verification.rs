@@ -13,7 +13,7 @@ fn verify(source: &Process, target: &Process) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_at_the_target_is_noticed_while_the_source_is_idle() {
+async fn target_delete_is_detected_while_source_is_idle() {
     let (source, target) = two_members().await;
     let child = migrate(&source.members[0], &target.members[0], &[]).spawn().unwrap();
     put_arrives(&source, &target, "new").await;
@@ -25,7 +25,7 @@ async fn a_delete_at_the_target_is_noticed_while_the_source_is_idle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unrelated_target_is_rejected_unchanged() {
+async fn unrelated_target_is_rejected_and_left_unchanged() {
     let (source, target) = tokio::join!(Cluster::alone(&[]), Cluster::alone(&[]));
     let (source, target) = (&source.members[0], &target.members[0]);
     for (member, value, count) in [(source, "cfg new", 5), (target, "cfg precious", 3)] {
@@ -44,7 +44,7 @@ async fn an_unrelated_target_is_rejected_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_compared_by_pages_where_hashes_differ() {
+async fn hash_mismatch_falls_back_to_paged_key_comparison() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     for n in 0..100 {
@@ -64,7 +64,7 @@ async fn keys_are_compared_by_pages_where_hashes_differ() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_is_granted_again_gets_its_new_ttl() {
+async fn regranted_lease_gets_new_ttl() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     grant(target, 9, 500).await;
@@ -126,7 +126,7 @@ async fn auth_is_compared_by_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alarm_at_the_target_is_a_difference() {
+async fn target_alarm_is_reported_as_difference() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revert_skips_later_writes_and_lost_leases_and_can_be_repeated() {
+async fn revert_is_repeatable_and_skips_later_writes_and_lost_leases() {
     let cluster = Cluster::alone(&[]).await;
     let [kept, lost] =
         [(); 2].map(|()| format!("{:x}", ctl_json(&cluster, "lease grant 9000")["ID"].as_i64().unwrap()));
@@ -70,7 +70,7 @@ async fn a_revert_skips_later_writes_and_lost_leases_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_printed_command_applies_only_its_own_preview() {
+async fn printed_command_applies_only_previewed_changes() {
     let clusters = [Cluster::alone(&[]).await, Cluster::alone(&[]).await];
     for (cluster, line) in clusters
         .iter()
@@ -96,7 +96,7 @@ async fn the_printed_command_applies_only_its_own_preview() {
 
 /// The member's small limit on operations makes the command split its batches.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revert_equals_the_model() {
+async fn revert_matches_model() {
     let cluster = Cluster::alone(&["--max-txn-ops=16"]).await;
     let (member, mut kv) = (&cluster.members[0], cluster.members[0].kv());
     for seed in 0..2 {
@@ -135,13 +135,13 @@ async fn a_revert_equals_the_model() {
         let found: BTreeMap<_, _> = found.iter().map(|kv| (text(kv.key()), text(kv.value()))).collect();
         assert_eq!(
             found, expected,
-            "seed {seed}; replay: cargo test --test server a_revert_equals_the_model"
+            "seed {seed}; replay: cargo test --test server revert_matches_model"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_preview_shows_values_and_live_leases_and_only_deleted_spares_existing_keys() {
+async fn preview_shows_details_and_only_deleted_keeps_existing_keys() {
     let cluster = Cluster::alone(&[]).await;
     let lease = format!("{:016x}", ctl_json(&cluster, "lease grant 9000")["ID"].as_i64().unwrap());
     for line in ["put p/a 1", "put p/b 2", "del p/a", "put p/b 3", &format!("put p/lock 4 --lease {lease}")] {

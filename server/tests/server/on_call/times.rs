@@ -5,7 +5,7 @@ use detcd_testkit::{Cluster, eventually};
 use std::time::{Duration, SystemTime};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_returns_to_its_value_at_a_time_also_after_a_restart() {
+async fn revert_to_time_works_across_restart() {
     let mut cluster = Cluster::alone(&[]).await;
     ctl(&cluster, "put a good").unwrap();
     let time = eventually("the put to be on record", async || {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tonic_health::pb::health_check_response::ServingStatus;
 
 #[tokio::test]
-async fn a_corrupt_value_is_reported_and_never_served() {
+async fn corrupt_value_is_reported_and_never_served() {
     let mut cluster = filled(32).await;
     let member = &mut cluster.members[0];
     member.kill();
@@ -79,7 +79,7 @@ async fn three_filled(count: u8) -> Cluster {
 }
 
 #[tokio::test]
-async fn values_that_are_corrupt_on_different_members_are_repaired() {
+async fn corrupt_values_on_different_members_are_repaired() {
     let cluster = three_filled(32).await;
     let flipped = |(member, number)| flip(member, "values", ".val", number * VALUE_BYTES as u64);
     let paths: Vec<PathBuf> = cluster.members.iter().zip(0..).map(flipped).collect();
@@ -92,7 +92,7 @@ async fn values_that_are_corrupt_on_different_members_are_repaired() {
 }
 
 #[tokio::test]
-async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
+async fn startup_repairs_corrupt_index_or_wal_from_peer() {
     let mut cluster = three_filled(32).await;
     for (member, (dir, extension)) in cluster.members.iter_mut().zip([("values", ".idx"), ("wal", ".wal")]) {
         member.kill();
@@ -125,7 +125,7 @@ fn flip_entry(member: &Process, key: &str) {
 
 /// No checkpoint has recorded the incarnations, so the members find them in their logs.
 #[tokio::test]
-async fn members_whose_wals_are_all_corrupt_repair_each_other() {
+async fn members_repair_each_other_when_all_wals_are_corrupt() {
     let mut cluster = Cluster::of(3, &[]);
     cluster.members.iter_mut().for_each(Process::start);
     for member in &mut cluster.members {
@@ -157,7 +157,7 @@ async fn members_whose_wals_are_all_corrupt_repair_each_other() {
 }
 
 #[tokio::test]
-async fn a_lone_member_loses_nothing_to_a_corrupt_record_that_a_checkpoint_covers() {
+async fn single_member_survives_corrupt_record_covered_by_checkpoint() {
     for salvages in [false, true] {
         let mut cluster = filled(44).await;
         let member = &mut cluster.members[0];
@@ -179,7 +179,7 @@ async fn a_lone_member_loses_nothing_to_a_corrupt_record_that_a_checkpoint_cover
 }
 
 #[tokio::test]
-async fn members_whose_indexes_are_all_corrupt_start_and_rewrite_them() {
+async fn index_corruption_on_all_members_is_repaired_at_startup() {
     let (mut cluster, mut paths) = (three_filled(32).await, Vec::new());
     cluster.members.iter_mut().for_each(|member| member.kill());
     for member in &mut cluster.members {
@@ -195,7 +195,7 @@ async fn members_whose_indexes_are_all_corrupt_start_and_rewrite_them() {
 }
 
 #[tokio::test]
-async fn salvage_reports_a_lost_meta_file_a_lost_newest_segment_and_an_empty_wal() {
+async fn salvage_reports_missing_meta_missing_segment_and_empty_wal() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     for number in 0..12 {
@@ -222,7 +222,7 @@ async fn salvage_reports_a_lost_meta_file_a_lost_newest_segment_and_an_empty_wal
 }
 
 #[tokio::test]
-async fn a_corrupt_wal_version_is_repaired_like_any_other_byte() {
+async fn corrupt_wal_version_byte_is_repaired() {
     let mut cluster = three_filled(32).await;
     let member = &mut cluster.members[0];
     member.kill();
@@ -234,7 +234,7 @@ async fn a_corrupt_wal_version_is_repaired_like_any_other_byte() {
 }
 
 #[tokio::test]
-async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
+async fn single_member_replaces_active_wal_segment() {
     let mut cluster = Cluster::alone(&[BUDGET, "--corrupt-check-time=100ms"]).await;
     let member = &mut cluster.members[0];
     let (wal, snap) = (member.data_dir.join("member/wal"), member.data_dir.join("member/snap"));
@@ -261,7 +261,7 @@ async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
 }
 
 #[tokio::test]
-async fn members_that_all_lost_a_footer_start_and_rewrite_the_file() {
+async fn footer_loss_on_all_members_is_repaired_at_startup() {
     let mut cluster = three_filled(32).await;
     let mut paths = Vec::new();
     for member in &mut cluster.members {
@@ -282,7 +282,7 @@ async fn members_that_all_lost_a_footer_start_and_rewrite_the_file() {
 }
 
 #[tokio::test]
-async fn salvage_takes_lost_values_from_the_wal() {
+async fn salvage_recovers_lost_values_from_wal() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     // Each stop writes a checkpoint, so both manifests name the first value's file.
@@ -303,7 +303,7 @@ async fn salvage_takes_lost_values_from_the_wal() {
 }
 
 #[tokio::test]
-async fn a_lone_member_writes_its_index_again_if_the_directory_is_removed() {
+async fn single_member_rewrites_index_after_directory_removal() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     for (number, key) in ["key/a", "key/b", "key/c"].into_iter().enumerate() {
@@ -321,7 +321,7 @@ async fn a_lone_member_writes_its_index_again_if_the_directory_is_removed() {
 }
 
 #[tokio::test]
-async fn salvage_lists_the_lost_key_and_unblocks_a_lone_member() {
+async fn salvage_lists_lost_key_and_unblocks_single_member() {
     let mut cluster = filled(32).await;
     let member = &mut cluster.members[0];
     // The new WAL has no copy of the values.
@@ -360,7 +360,7 @@ fn remove_all(member: &Process, dir: &str, extension: &str) {
 }
 
 #[tokio::test]
-async fn files_that_are_removed_under_a_lone_member_are_written_again() {
+async fn single_member_rewrites_removed_files() {
     let mut cluster = filled(20).await;
     let member = &mut cluster.members[0];
     for (dir, extension) in [("values", ".idx"), ("snap", ".snap"), ("wal", ".wal"), ("", "meta")] {
@@ -380,7 +380,7 @@ async fn files_that_are_removed_under_a_lone_member_are_written_again() {
 }
 
 #[tokio::test]
-async fn a_stop_saves_the_values_that_only_the_cache_has() {
+async fn shutdown_persists_cache_only_values() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     let dir = member.data_dir.join("member");
@@ -416,7 +416,7 @@ fn shell(dir: &std::path::Path, script: &str) {
 }
 
 #[tokio::test]
-async fn a_replaced_or_truncated_wal_is_noticed_without_a_scrub() {
+async fn replaced_or_truncated_wal_is_detected_without_scrub() {
     for fault in ["cp $file ../copy && mv ../copy $file", ": >$file"] {
         let mut cluster = Cluster::alone(&["--corrupt-check-time=0s"]).await;
         let member = &mut cluster.members[0];
@@ -432,7 +432,7 @@ async fn a_replaced_or_truncated_wal_is_noticed_without_a_scrub() {
 }
 
 #[tokio::test]
-async fn a_lone_member_loses_nothing_to_corrupt_footers_or_adjacent_pages_of_its_index() {
+async fn single_member_survives_corrupt_footers_or_adjacent_index_pages() {
     let key = |number: usize| format!("key/{number:05}");
     let value = |number: usize| format!("{number:0500}");
     let mut cluster = Cluster::alone(&[BUDGET, "--unsafe-no-fsync"]).await;

@@ -7,7 +7,7 @@ use detcd_testkit::{Cluster, eventually, put};
 use tokio::net::TcpStream;
 
 #[tokio::test]
-async fn a_slow_request_names_the_client_the_user_and_the_keys() {
+async fn slow_request_log_includes_client_user_and_keys() {
     let cluster = Cluster::alone(&[CHEAP, &["--warning-unary-request-duration=1ns"]].concat()).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;
@@ -34,7 +34,7 @@ async fn a_slow_request_names_the_client_the_user_and_the_keys() {
 }
 
 #[tokio::test]
-async fn shutdown_finishes_the_requests_in_flight() {
+async fn shutdown_completes_in_flight_requests() {
     let mut cluster = Cluster::alone(CHEAP).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;
@@ -57,7 +57,7 @@ async fn shutdown_finishes_the_requests_in_flight() {
 
 /// clientv3 abandons a watch if `Authenticate` returns one of etcd's own error texts.
 #[tokio::test]
-async fn authenticate_that_cannot_finish_before_shutdown_is_retryable() {
+async fn authenticate_interrupted_by_shutdown_is_retryable() {
     let mut cluster = Cluster::of_three(CHEAP).await;
     set_up(&cluster.members[0]).await;
     cluster.members[1..].iter_mut().for_each(|member| member.kill());

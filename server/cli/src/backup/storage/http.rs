@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_lack_of_progress_times_out() {
+    async fn only_stalled_transfers_time_out() {
         let (slow_upload, slow_completion, stalled) = tokio::join!(
             call(Method::PUT, "", 64 << 20, 40, Duration::ZERO),
             call(Method::POST, "uploadId=1", 0, 0, 3 * PATIENCE),

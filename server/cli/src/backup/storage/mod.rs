@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_url_is_not_a_directory() {
+    fn mistyped_url_is_not_treated_as_directory() {
         let place = |text| Location::parse(text).map(|location| location.place).ok();
         for text in [
             "", "s3:/b", "s3:b", "S3://b", "s3//b", "s3;//b", " s3://b", "s3://", "s3:///b", "gs://b",

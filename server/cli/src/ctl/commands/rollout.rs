@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_last_pod_may_stay_unready() {
+    fn only_new_last_pod_may_stay_unready() {
         for (size, unready, restarted, expected) in
             [(3, 0, None, vec![0]), (3, 2, None, vec![]), (3, 2, Some(2), vec![2]), (1, 0, None, vec![0])]
         {
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_repairs_a_cluster_whose_pods_are_all_broken() {
+    fn upgrade_proceeds_when_all_pods_are_broken() {
         let mut pods = [Pod { health: Health::Down, is_outdated: true, was_ready: false }; 3];
         for expected in [2, 1, 0] {
             assert_eq!(next_restart(&pods), Some(expected));

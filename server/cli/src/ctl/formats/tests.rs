@@ -98,7 +98,7 @@ fn table_rows_have_no_separator_and_align_by_display_width() {
 }
 
 #[test]
-fn an_empty_table_has_no_header_separator() {
+fn empty_table_has_no_header_separator() {
     let table = "\
 ┌──────────┬──────┬───────────────┐
 │ ENDPOINT │ HASH │ HASH REVISION │

@@ -57,7 +57,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_data_and_the_pings_arrive_in_short_messages(
+        fn data_and_pings_survive_splitting_into_short_messages(
             frames in prop::collection::vec((prop_oneof![0..50_usize, 2700..6000_usize], any::<bool>()), 1..5),
         ) {
             let mut client = WebSocket::from_raw_socket(Cursor::new(Vec::new()), Role::Client, None);

@@ -35,7 +35,7 @@ async fn messages(chunks: &[&str]) -> Result<Vec<String>, Status> {
 }
 
 #[test]
-fn every_method_has_a_path_except_range_stream_and_the_extensions_that_only_ctl_uses() {
+fn all_methods_are_routed_except_range_stream_and_ctl_extensions() {
     let described = Described::of_all();
     let bound: Vec<&str> = BINDINGS.iter().map(|binding| binding.method).collect();
     bound.iter().for_each(|name| assert_eq!(described.method(name).name(), name.rsplit('/').next().unwrap()));
@@ -116,7 +116,7 @@ fn renewals(body: Body, held: &BufferedBytes) -> Messages {
 }
 
 #[tokio::test]
-async fn streams_keep_a_bounded_share_while_other_bodies_fill_the_memory() {
+async fn streams_keep_bounded_share_under_memory_pressure() {
     let memory = RequestMemory::new(0);
     let (held, mut incomplete) = (BufferedBytes::within(memory.clone()), Vec::new());
     while held.bytes() <= memory.queued_bytes_max() {
@@ -136,7 +136,7 @@ async fn streams_keep_a_bounded_share_while_other_bodies_fill_the_memory() {
 }
 
 #[tokio::test]
-async fn paused_uploads_and_streams_block_nothing_while_memory_is_free() {
+async fn paused_bodies_do_not_block_while_memory_is_free() {
     let memory = RequestMemory::within(Account::new(Limits::of_budget(8 << 20), 16 << 20));
     let (held, padding) = (BufferedBytes::within(memory.clone()), " ".repeat(150_000));
     let upload = async |body| renewals(body, &held).first(false).await;

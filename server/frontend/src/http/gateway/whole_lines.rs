@@ -110,7 +110,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[tokio::test]
-    async fn a_response_waits_for_memory_unless_its_holders_have_stalled() {
+    async fn response_waits_for_memory_unless_holders_stall() {
         let lines = Arc::new(WholeLines::within(RequestMemory::new(8 << 20)));
         let chunks = async || -> Vec<Bytes> {
             let text = stream::iter(["{", "}"].map(|piece| Ok(piece.into()))).boxed();

@@ -31,7 +31,7 @@ impl Site {
 }
 
 #[test]
-fn check_config_names_the_file_and_the_cause() {
+fn check_config_reports_file_and_cause() {
     let site = Site::new();
     let (good, late) = (site.authority.issue("m", &[], 2), site.authority.issue_late("m", &[]));
     let ca = &site.authority.certificate;
@@ -60,7 +60,7 @@ fn check_config_names_the_file_and_the_cause() {
 }
 
 #[test]
-fn unsupported_suites_and_a_replaced_ca_are_warnings() {
+fn unsupported_suites_and_replaced_ca_produce_warnings() {
     let site = Site::new();
     write(
         site.path(),
@@ -76,7 +76,7 @@ fn unsupported_suites_and_a_replaced_ca_are_warnings() {
 }
 
 #[tokio::test]
-async fn damaged_files_keep_their_last_content_and_do_not_delay_a_new_crl() {
+async fn corrupt_files_are_ignored_without_delaying_crl_reload() {
     let site = Site::new();
     write(site.path(), "crl", site.crl(9));
     let flags = site.flags("", &["trusted-ca-file=DIR/ca.pem", "client-crl-file=DIR/crl"]);
@@ -93,7 +93,7 @@ async fn damaged_files_keep_their_last_content_and_do_not_delay_a_new_crl() {
 }
 
 #[tokio::test]
-async fn the_expiry_metric_follows_a_reload() {
+async fn expiry_metric_is_updated_on_reload() {
     let site = Site::new();
     let (cluster, url) = with_tls_and_without(&site.flags("", &[])).await;
     let hours_left = async || {
@@ -111,7 +111,7 @@ async fn the_expiry_metric_follows_a_reload() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs loopback addresses other than 127.0.0.1")]
-async fn a_wildcard_peer_certificate_matches_any_ptr_record() {
+async fn wildcard_peer_certificate_matches_any_ptr_record() {
     let site = Site::new();
     let wildcard = site.authority.issue("peer", &["*.etcd.test"], 2);
     let dns = dns_server::serve(|name| {

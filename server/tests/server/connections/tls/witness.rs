@@ -81,7 +81,7 @@ async fn started(site: &Site, mut configure: impl FnMut(&mut Process)) -> Cluste
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_witness_can_neither_read_nor_change_data() {
+async fn witness_cannot_read_or_modify_data() {
     let (site, mut certificates) = (Site::new(), Vec::new());
     let cluster = started(&site, |member| certificates.push(issue(&site, member, &["127.0.0.1"]))).await;
     let [first, second, witness] = &cluster.members[..] else { unreachable!() };
@@ -127,7 +127,7 @@ async fn the_witness_can_neither_read_nor_change_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_may_share_a_certificate_that_is_named_after_the_witness() {
+async fn members_may_share_certificate_named_after_witness() {
     let site = Site::new();
     let shared = site.authority.issue("m3", &["127.0.0.1"], 2);
     site.install("member", &shared);
@@ -137,7 +137,7 @@ async fn members_may_share_a_certificate_that_is_named_after_the_witness() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marked_certificate_stays_restricted_after_the_witness_is_removed() {
+async fn marked_certificate_stays_restricted_after_witness_removal() {
     let (site, mut certificates) = (Site::new(), Vec::new());
     let mut cluster = started(&site, |member| {
         let hosts = ["127.0.0.1", WITNESS_NAME];

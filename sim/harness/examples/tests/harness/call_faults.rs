@@ -6,7 +6,7 @@ use etcd_client::WatchOptions;
 use tokio::time::sleep;
 
 #[test]
-fn a_write_whose_response_is_lost_is_applied() {
+fn write_is_applied_despite_lost_response() {
     run(&[Fault::lose_response("app")], async |node| {
         let mut client = node.client().await;
         sleep(2 * SECOND).await;
@@ -19,7 +19,7 @@ fn a_write_whose_response_is_lost_is_applied() {
 }
 
 #[test]
-fn a_delayed_write_overwrites_a_later_one() {
+fn delayed_write_overwrites_later_write() {
     run(&[Fault::delay_write("app", 2 * SECOND)], async |node| {
         let mut client = node.client().await;
         sleep(2 * SECOND).await;
@@ -34,7 +34,7 @@ fn a_delayed_write_overwrites_a_later_one() {
 }
 
 #[test]
-fn a_stream_is_reset_after_its_messages_and_a_lease_is_revoked() {
+fn stream_reset_and_lease_revocation_are_injected() {
     run(&[Fault::reset_stream("app", 2), Fault::revoke_lease("app")], async |node| {
         let mut client = node.client().await;
         let lease = client.lease_grant(60, None).await?.id();
@@ -49,7 +49,7 @@ fn a_stream_is_reset_after_its_messages_and_a_lease_is_revoked() {
 }
 
 #[test]
-fn a_watch_that_resumes_finds_its_revision_compacted() {
+fn resumed_watch_fails_on_compacted_revision() {
     run(&[Fault::compact_before_resume("app")], async |node| {
         let (mut client, from_start) =
             (node.client().await, Some(WatchOptions::new().with_start_revision(1)));
@@ -64,7 +64,7 @@ fn a_watch_that_resumes_finds_its_revision_compacted() {
 }
 
 #[test]
-fn a_member_that_restarts_ends_its_streams_and_serves_again() {
+fn member_restart_ends_streams_and_resumes_service() {
     run(&[Fault::restart("m0")], async |node| {
         let mut client = node.client_with(&node.endpoints()[..1], ConnectOptions::new()).await;
         let mut watch = client.watch("key", None).await?;

@@ -104,7 +104,7 @@ fn leases_locks_and_elections() {
 }
 
 #[test]
-fn an_endpoint_survives_a_crash_and_its_streams_do_not() {
+fn crash_ends_streams_but_endpoint_recovers() {
     run(&[Fault::crash("m0", 2 * SECOND)], async |_| {
         let mut client = Client::connect(["m0:2379"], None).await?;
         client.put("key", "durable", None).await?;
@@ -120,7 +120,7 @@ fn an_endpoint_survives_a_crash_and_its_streams_do_not() {
 }
 
 #[test]
-fn an_isolated_node_waits_unless_it_has_timeouts() {
+fn isolated_node_blocks_unless_timeouts_are_set() {
     run(&[Fault::isolate("app", 10 * SECOND)], async |_| {
         let connect = |options| Client::connect(["m1:2379"], Some(options));
         let mut patient = connect(ConnectOptions::new()).await?;
@@ -139,7 +139,7 @@ fn an_isolated_node_waits_unless_it_has_timeouts() {
 }
 
 #[test]
-fn a_partitioned_member_serves_only_stale_reads() {
+fn partitioned_member_serves_only_stale_reads() {
     run(&[Fault::partition("m0", 15 * SECOND)], async |_| {
         let mut stale =
             Client::connect(["m0:2379"], Some(ConnectOptions::new().with_require_leader(true))).await?;
@@ -153,7 +153,7 @@ fn a_partitioned_member_serves_only_stale_reads() {
 }
 
 #[test]
-fn a_fast_leader_clock_expires_a_lease_early_and_a_pause_delays_a_node() {
+fn fast_clock_expires_lease_early_and_pause_delays_node() {
     run(&[Fault::clock_rate("leader", 400), Fault::pause("app", 5 * SECOND)], async |node| {
         let (mut client, started) = (Client::connect(node.endpoints(), None).await?, Instant::now());
         let lease = client.lease_grant(12, None).await?.id();
@@ -167,7 +167,7 @@ fn a_fast_leader_clock_expires_a_lease_early_and_a_pause_delays_a_node() {
 }
 
 #[test]
-fn a_node_restarts_after_a_crash_and_after_an_error() {
+fn node_restarts_after_crash_or_error() {
     Simulation::new().members(1).seeds(0..1).script([(SECOND, Fault::crash("app", SECOND))]).run(
         |scenario| {
             let starts = Arc::new(AtomicU32::new(0));

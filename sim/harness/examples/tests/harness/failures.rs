@@ -12,7 +12,7 @@ pub(crate) fn brief() -> Simulation {
 }
 
 #[test]
-fn a_report_has_the_seed_the_needed_fault_the_replay_and_the_timeline() {
+fn report_includes_seed_minimal_faults_replay_and_timeline() {
     let needed = (2 * SECOND, Fault::pause("app", 2 * SECOND));
     let script = [(SECOND, Fault::crash("m0", SECOND)), needed.clone(), (3 * SECOND, Fault::compact())];
     let failure = brief().script(script).try_run(|scenario| {
@@ -37,7 +37,7 @@ fn a_report_has_the_seed_the_needed_fault_the_replay_and_the_timeline() {
         "app: 0 requests, 0 responses, 0 restarts",
         "shrunk from 3 to 1:\n    (Duration::from_millis(2000), Fault::pause(\"app\", Duration::from_millis(2000))),",
         "replay: DETCD_SEED=7 RUSTFLAGS=\"--cfg madsim",
-        "cargo test -- --exact failures::a_report_has",
+        "cargo test -- --exact failures::report_includes_seed",
     ] {
         assert!(text.contains(part), "{part:?} is not in:\n{text}");
     }
@@ -45,7 +45,7 @@ fn a_report_has_the_seed_the_needed_fault_the_replay_and_the_timeline() {
 }
 
 #[test]
-fn state_that_outlives_a_run_is_reported_as_nondeterminism() {
+fn state_leaked_between_runs_is_reported_as_nondeterminism() {
     static RUNS: AtomicU64 = AtomicU64::new(0);
     let failure = brief().faults([]).try_run(|scenario| {
         scenario.node("app", async |node| {
@@ -58,7 +58,7 @@ fn state_that_outlives_a_run_is_reported_as_nondeterminism() {
 }
 
 #[test]
-fn a_final_check_that_hangs_and_a_panic_in_a_spawned_task_fail_the_run() {
+fn hung_final_check_or_spawned_task_panic_fails_run() {
     let hung = brief()
         .faults([])
         .try_run(|scenario| scenario.final_check("it ends", |_| std::future::pending::<()>()));
@@ -71,7 +71,7 @@ fn a_final_check_that_hangs_and_a_panic_in_a_spawned_task_fail_the_run() {
 
 #[test]
 #[should_panic(expected = "needs one of these targets: m0, leader, app")]
-fn a_misspelled_target_is_an_error() {
+fn misspelled_target_is_rejected() {
     brief().script([(SECOND, Fault::pause("ap", SECOND))]).run(|scenario| scenario.node("app", async |_| {}));
 }
 
@@ -86,7 +86,7 @@ fn hash_order_and_time_are_deterministic() {
 }
 
 #[test]
-fn a_node_that_never_works_fails_the_run() {
+fn node_without_progress_fails_run() {
     let failure = brief().faults([]).try_run(|scenario| scenario.node("app", async |_| Err("no config")));
     let text = failure.unwrap_err().to_string();
     assert!(
@@ -108,7 +108,7 @@ fn a_node_that_never_works_fails_the_run() {
 }
 
 #[test]
-fn a_loop_that_spins_is_reported_with_its_last_events() {
+fn busy_loop_report_includes_last_events() {
     static IS_OVER: AtomicBool = AtomicBool::new(false);
     let failure =
         brief().script([(SECOND, Fault::crash("m0", SECOND))]).watchdog(3 * SECOND).try_run(|scenario| {
@@ -136,7 +136,7 @@ fn a_loop_that_spins_is_reported_with_its_last_events() {
 }
 
 #[test]
-fn the_report_of_a_final_check_begins_at_the_fault() {
+fn final_check_report_starts_at_fault() {
     let failure = brief().script([(SECOND, Fault::isolate("app", 2 * SECOND))]).try_run(|scenario| {
         scenario.node("app", async |node| {
             let mut client = node.client().await;
@@ -166,14 +166,14 @@ fn the_report_of_a_final_check_begins_at_the_fault() {
 
 #[test]
 #[should_panic(expected = r#"in no seed did Fault::lose_response("app") find"#)]
-fn a_scripted_fault_without_effect_is_an_error() {
+fn ineffective_scripted_fault_is_rejected() {
     brief()
         .script([(SECOND, Fault::lose_response("app"))])
         .run(|scenario| scenario.node("app", async |_| ()));
 }
 
 #[test]
-fn a_standby_may_time_out_at_every_start() {
+fn standby_node_may_time_out_on_every_start() {
     let report = brief().faults([]).try_run(|scenario| {
         for name in ["a", "b"] {
             scenario.node(name, async |node| {

@@ -95,21 +95,21 @@ fn check(trouble: Trouble, after_trouble: &'static str) {
 }
 
 #[test]
-fn a_frozen_member() {
+fn frozen_member_errors_match_real_client() {
     check(Trouble::Frozen, "Unavailable Unknown Unknown end Unavailable");
 }
 
 #[test]
-fn a_killed_member() {
+fn killed_member_errors_match_real_client() {
     check(Trouble::Killed, "Unknown Unknown Unknown end Unavailable");
 }
 
 #[test]
-fn a_member_that_stops() {
+fn stopped_member_errors_match_real_client() {
     check(Trouble::Stopped, "Unavailable Unavailable end end");
 }
 
 #[test]
-fn a_member_without_a_leader() {
+fn leaderless_member_errors_match_real_client() {
     check(Trouble::NoQuorum, "waits Unavailable end end Unavailable");
 }

@@ -27,16 +27,16 @@ fn check(example: Example, invariant: &str) {
 }
 
 #[test]
-fn a_lock_needs_a_fencing_token() {
+fn lock_requires_fencing_token() {
     check(lock::scenario, "no update is lost");
 }
 
 #[test]
-fn a_service_must_register_again() {
+fn service_must_reregister() {
     check(registry::scenario, "every running service is registered");
 }
 
 #[test]
-fn a_watcher_must_list_again_after_a_compaction() {
+fn watcher_must_relist_after_compaction() {
     check(config::scenario, "every cache equals the cluster");
 }

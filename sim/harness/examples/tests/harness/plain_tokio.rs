@@ -16,7 +16,7 @@ fn failure_of<F: Future<Output = ()> + Send + 'static>(
 }
 
 #[test]
-fn a_panic_in_a_detached_task_fails_the_run() {
+fn detached_task_panic_fails_run() {
     async fn dependency() {
         tokio::spawn(async { panic!("the task ran") });
         sleep(SECOND).await;
@@ -45,7 +45,7 @@ fn timers_join_sets_and_libraries_work() {
 }
 
 #[test]
-fn a_pause_stops_a_nodes_tasks_and_a_crash_drops_them() {
+fn pause_suspends_tasks_and_crash_drops_them() {
     let faults = [(SECOND, Fault::pause("app", SECOND)), (3 * SECOND, Fault::crash("app", 2 * SECOND))];
     brief().script(faults).run(|scenario| {
         let ticks = Arc::new(AtomicU32::new(0));
@@ -116,18 +116,18 @@ fn unsimulated_operations_fail_with_cause() {
 
 #[test]
 #[should_panic(expected = "a tokio task was spawned outside a node")]
-fn a_task_that_nothing_would_run_is_an_error() {
+fn spawn_outside_node_panics() {
     brief().faults([]).run(|_| drop(tokio::spawn(async {})));
 }
 
 #[test]
-fn a_node_that_only_spawns_does_not_pass() {
+fn spawn_only_node_fails_run() {
     assert!(failure_of(async |_| drop(tokio::spawn(async { panic!("it ran") }))).contains("it ran"));
     assert!(failure_of(async |_| drop(tokio::spawn(std::future::pending::<()>()))).contains("await them"));
 }
 
 #[test]
-fn a_panic_in_a_destructor_does_not_hide_the_failure() {
+fn destructor_panic_does_not_mask_failure() {
     struct Guard;
     impl Drop for Guard {
         fn drop(&mut self) {
@@ -145,7 +145,7 @@ fn a_panic_in_a_destructor_does_not_hide_the_failure() {
 }
 
 #[test]
-fn task_ids_and_lazy_statics_are_not_nondeterminism() {
+fn task_ids_and_lazy_statics_pass_determinism_check() {
     use std::collections::HashSet;
     static TABLE: std::sync::LazyLock<HashSet<u8>> = std::sync::LazyLock::new(|| (0..20).collect());
     brief().faults([]).run(|scenario| {
