@@ -29,7 +29,8 @@ tokio::task_local! {
     static CONNECTION: u64;
 }
 
-/// Runs the future that serves one client connection. Writes from outside such a future count as one connection.
+/// Runs the future that serves one client connection. Writes from outside such a future count as one
+/// connection.
 #[doc(hidden)]
 pub fn connection<F: Future>(serve: F) -> impl Future<Output = F::Output> {
     static LAST: AtomicU64 = AtomicU64::new(0);
@@ -60,10 +61,10 @@ struct State {
 pub(crate) struct Permit<'a> {
     admission: &'a Admission,
     bytes: u64,
-    /// `None` if it never waited.
+    /// The write's ticket in the queue. `None` if it was admitted without waiting.
     ticket: Option<Ticket>,
     admitted_at: Time,
-    /// No other write was in flight when it was admitted.
+    /// Whether no other write was in flight when this one was admitted.
     is_alone: bool,
     is_applied: bool,
 }
@@ -84,7 +85,7 @@ impl Admission {
         self.state().queue.len()
     }
 
-    /// Waits until a write of this size may go to the main loop.
+    /// Waits until a write of this size may be submitted to the main loop.
     pub(crate) async fn admit(&self, caller: &Caller, bytes: u64) -> Result<Permit<'_>, RequestError> {
         let (mut permit, admitted) = self.enter(caller, bytes);
         let Some(mut admitted) = admitted else { return Ok(permit) };
@@ -123,7 +124,7 @@ impl Admission {
 impl State {
     fn admit_waiting(&mut self) {
         while let Some(admit) = self.queue.pop_if(|bytes| self.window.try_take(bytes)) {
-            // If the receiver is gone, its permit is about to return the bytes.
+            // A send error is harmless: the waiter was cancelled, and dropping its permit releases the bytes.
             _ = admit.send(());
         }
     }
@@ -134,7 +135,7 @@ impl Permit<'_> {
         self.ticket.is_some()
     }
 
-    /// The write went through the log, so its latency is a sample for the window.
+    /// Marks the write as applied, and reports its latency to the window.
     pub(crate) fn applied(mut self) {
         self.is_applied = true;
     }

@@ -1,7 +1,8 @@
-//! `--auth-audit`: logs rejected requests and administrative actions with their user, never the data read or written.
+//! `--auth-audit`: logs rejected requests and administrative actions with their user, never the data read or
+//! written.
 //!
-//! This module reports a request's outcome. The RPC name and client address come from the connection's task, on which
-//! it runs.
+//! This module reports a request's outcome. The RPC name and client address come from the connection's task,
+//! on which it runs.
 
 use detcd_engine::request::{AuthRequest, Caller, Request, RequestError};
 use detcd_engine::watch::WatchRefusal;

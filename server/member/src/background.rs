@@ -1,4 +1,5 @@
-//! Background work that the engine requests: WAL writes, checkpoints, loading values for apply, and sending snapshots to peers.
+//! Background work that the engine requests: WAL writes, checkpoints, loading values for apply, and sending
+//! snapshots to peers.
 
 pub(crate) mod log_task;
 
@@ -51,7 +52,7 @@ pub(crate) struct Background {
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Metrics,
     pub(crate) tasks: Vec<JoinHandle<()>>,
-    /// Closed when the last task of `record` has ended.
+    /// Closed when the most recent task spawned by `record` finishes.
     pub(crate) recording: Option<oneshot::Receiver<()>>,
     /// Cancels the snapshot transfer in progress to each member. Dropped when a newer transfer replaces it.
     pub(crate) sending: BTreeMap<MemberId, oneshot::Sender<()>>,
@@ -69,12 +70,14 @@ struct CheckpointTask {
 }
 
 impl CheckpointTask {
-    /// Abandons the checkpoint if the disk is full. Any other error stops the member.
+    /// Writes the checkpoint and runs the cleanup, if any. Abandons the checkpoint if the disk is full. Any
+    /// other error stops the member.
     async fn run(self, mut checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
         let (mut is_disk_full, mut released) = (self.store.reserve.is_disk_full(), None);
         if is_disk_full {
-            // Otherwise the same unused files would justify spending the reserve on one checkpoint after another.
+            // Delete unused files first. Otherwise they would count as reclaimable space, and every
+            // checkpoint would release the disk reserve because of them.
             self.store.collect(&self.store.unused()).await?;
         }
         let (state, input) = loop {
@@ -170,8 +173,8 @@ impl Background {
         self.spawn_fallible(task.run(checkpoint, cleanup));
     }
 
-    /// Loads the values that apply is waiting for. After a failure the engine asks again, unless a snapshot has replaced
-    /// the entry.
+    /// Loads the values that apply is waiting for. After a failure the engine retries, unless a snapshot has
+    /// replaced the entry.
     pub(crate) fn provide(&mut self, mut missing: Missing) {
         let (store, events, clock) = (Arc::clone(&self.store), self.events.clone(), Arc::clone(&self.clock));
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
@@ -198,7 +201,8 @@ impl Background {
         });
     }
 
-    /// Evaluates a slice of costly compares, and loads the values for the next. After a failure the engine asks again.
+    /// Evaluates one slice of a transaction's expensive compares, and loads the values for the next slice.
+    /// After a failure the engine retries.
     pub(crate) fn compare(&mut self, id: CommandId, mut evaluation: Box<Evaluation>) {
         let (store, events, clock) = (Arc::clone(&self.store), self.events.clone(), Arc::clone(&self.clock));
         let readers = Arc::clone(&self.readers);
@@ -239,8 +243,8 @@ impl Background {
         });
     }
 
-    /// I28, I33: creates or removes each marker, in order across calls, and only then stops the member with
-    /// `failure`.
+    /// I28, I33: creates or removes each marker file, and then stops the member with `failure`, if any.
+    /// Successive calls take effect in order.
     pub(crate) fn record(&mut self, markers: Vec<(Marker, bool)>, failure: Option<MemberError>) {
         let (disk, member_dir, failed) =
             (Arc::clone(&self.disk), self.snap_dir.with_file_name(""), self.failed.clone());
@@ -257,8 +261,8 @@ impl Background {
                     marker.remove(&*disk, &member_dir).await?;
                     continue;
                 }
-                // The condition is recorded only in memory so far, so the process must not exit on a full
-                // disk.
+                // Retry on a full disk. Exiting would lose the detected fault, which so far is recorded only
+                // in memory.
                 while let Err(error) = marker.create(&*disk, &member_dir).await {
                     if !error.is_no_room() {
                         return Err(error.into());
@@ -275,8 +279,8 @@ impl Background {
         });
     }
 
-    /// I36: stops the member if it turns out to be a duplicate. Does not wait for disk space, because the
-    /// member must stop voting.
+    /// I36: stops the member if this process is found to be a duplicate. Does not wait for disk space,
+    /// because the member must stop voting.
     pub(crate) fn exit_if_duplicate(&mut self, identity: Arc<Identity>) {
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {

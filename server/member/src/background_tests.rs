@@ -122,7 +122,8 @@ fn checkpoint(state: &State) -> Checkpoint {
     Checkpoint { meta, state: paged.view() }
 }
 
-/// If the newer snapshot is corrupt, recovery needs the older one and the log after it.
+/// The log is retained from the older snapshot because, if the newer snapshot is corrupt, recovery needs the
+/// older one and the log after it.
 #[test]
 fn log_is_retained_from_older_of_two_snapshots() {
     run(async {
@@ -152,7 +153,7 @@ fn checkpoint_on_full_disk_is_removed_and_succeeds_later() {
     });
 }
 
-/// The engine would mistake the result of the first transfer for that of the second.
+/// The first transfer is cancelled because the engine would mistake its result for that of the second.
 #[test]
 fn second_snapshot_to_member_cancels_first() {
     run(async {

@@ -17,7 +17,8 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// Completes at `when`, or immediately if that has passed. May complete late, but never early.
     fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()>;
 
-    /// Lets other tasks run between two slices of long work. A simulated clock should advance, as the work takes time.
+    /// Lets other tasks run between two slices of long work. A simulated clock should advance, as the work
+    /// takes time.
     #[doc(hidden)]
     fn yield_now(&self) -> BoxFuture<'static, ()> {
         self.sleep_until(self.now())
@@ -40,7 +41,8 @@ pub(crate) fn unix_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
-/// Milliseconds since an arbitrary start. Setting the clock does not affect it. On Linux it includes suspensions.
+/// Milliseconds since an arbitrary start. Setting the clock does not affect it. On Linux it includes
+/// suspensions.
 pub(crate) fn steady_ms() -> i64 {
     #[cfg(target_os = "linux")]
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -93,7 +95,8 @@ impl Clock for RealClock {
         }
     }
 
-    /// Even a sleep of zero waits for the timer's next tick, which takes longer than a slice.
+    /// Yields instead of sleeping, because even a zero-length sleep waits for the next timer tick, which
+    /// takes longer than a slice of work.
     fn yield_now(&self) -> BoxFuture<'static, ()> {
         Box::pin(tokio::task::yield_now())
     }

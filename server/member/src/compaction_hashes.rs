@@ -1,6 +1,6 @@
-//! Caches the pre-compaction hashes of the most recent compaction revisions. etcd computes these during compaction and
-//! serves `HashKV` from them until it exits, and clients request them to compare the state before and after a
-//! compaction.
+//! Caches the pre-compaction hashes of the most recent compaction revisions. etcd computes these during
+//! compaction and serves `HashKV` from them until it exits, and clients request them to compare the state
+//! before and after a compaction.
 
 use crate::readers::{KEYS_PER_STEP, Readers, run_on};
 use detcd_engine::etcd_file::{Compaction, CompactionScan, KvHash};
@@ -11,11 +11,11 @@ use tokio::sync::watch;
 
 /// The number of hashes cached, as in etcd. Those of the highest revisions are kept.
 const CACHED_HASHES_MAX: usize = 10;
-/// Each scan pins the versions that its compaction removes in memory. A compaction that starts while this
-/// many scans are running is not cached.
+/// The maximum number of concurrent scans, each of which pins in memory the versions that its compaction
+/// removes. A compaction that starts while this many are running is not cached.
 const CONCURRENT_SCANS_MAX: usize = 2;
 
-/// `None` while the scan is running.
+/// Receives the result of a scan. The value is `None` while the scan is running.
 type Scanned = watch::Receiver<Option<Arc<Compaction>>>;
 
 /// The cache of pre-compaction hashes. Cheap to clone; clones share the cache.
@@ -78,7 +78,7 @@ impl CompactionHashes {
     }
 }
 
-/// Runs one step per job, so that long reads can run in between.
+/// Runs the scan on the reader threads, one step per job, so that long reads can run in between.
 fn run_scan(
     mut scan: CompactionScan,
     readers: Arc<dyn Readers>,

@@ -59,14 +59,16 @@ pub(crate) fn duplicate(dir: &Path) -> DiskError {
     DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(cause) }
 }
 
-/// I34: the repair must move the data aside, which a running member cannot do.
+/// I34: the error for a leader whose history is not known to continue this member's. The repair happens at
+/// the next start, because a running member cannot move its data aside.
 pub(crate) fn unknown_history(dir: &Path) -> MemberError {
     let cause = "the leader's history does not reach back to this member's; the next start copies this member's data, and fetches the state";
     DiskError { operation: "install a snapshot in", path: dir.to_owned(), cause: io::Error::other(cause) }
         .into()
 }
 
-/// Wrapped in `MemberError::Disk`, because that released enum cannot gain a variant.
+/// The error for a snapshot whose index does not fit in memory. It is wrapped in `MemberError::Disk`, because
+/// adding a variant to that enum would break the stable API.
 #[derive(Debug, thiserror::Error)]
 #[error("the leader's snapshot does not fit in the memory budget beside this member's own keys")]
 pub(crate) struct NoRoomForIndex;

@@ -1,6 +1,7 @@
 //! The services' handle to a member: submits requests and watch streams, and returns their responses.
 //!
-//! This code runs on the client tasks. A read gets its view from `published` or from the main loop, and `reads` evaluates it.
+//! This code runs on the client tasks. A read gets its view from `published` or from the main loop, and
+//! `reads` evaluates it.
 
 mod authentication;
 mod lost_values;
@@ -78,7 +79,7 @@ pub(crate) enum Origin {
     Application,
     /// A migration or a backup, whose requests do not release leases from standby.
     Tool,
-    /// The migration that a shadow follows.
+    /// A migration that replays etcd's writes on a shadow cluster.
     Replay,
 }
 
@@ -100,7 +101,7 @@ pub(crate) struct Flags {
     pub(crate) is_on_standby: AtomicBool,
     pub(crate) health: Mutex<Health>,
     pub(crate) take_over: Arc<TakeOver>,
-    /// A client has stopped waiting, so the main loop should look for abandoned requests.
+    /// Set when a client stops waiting, so that the main loop scans for abandoned requests.
     pub(crate) has_abandoned: AtomicBool,
 }
 
@@ -110,7 +111,7 @@ impl Flags {
     }
 }
 
-/// A request, with the channel to its client.
+/// A request and the channel for its response.
 #[derive(Debug)]
 pub(crate) struct RequestCall {
     pub(crate) request: Request,
@@ -120,7 +121,7 @@ pub(crate) struct RequestCall {
     pub(crate) client: oneshot::Sender<Completion>,
 }
 
-/// Sets `Flags::has_abandoned` if it is dropped before the request is answered.
+/// Sets `Flags::has_abandoned` if dropped before the response arrives.
 struct AbandonGuard<'a> {
     abandoned: &'a AtomicBool,
     is_answered: bool,
@@ -146,8 +147,8 @@ impl MemberHandle {
         self.report(Input::CheckpointsWanted(snapshots));
     }
 
-    /// Sends a request to the engine and waits for the reply, with all its values loaded. Dropping the future abandons
-    /// the request.
+    /// Sends a request to the engine and waits for the reply, with all its values loaded. Dropping the future
+    /// abandons the request.
     pub async fn request(&self, request: Request, require_leader: bool) -> Result<Reply, RequestError> {
         Ok(self.request_as(&self.proof, request, require_leader).await?)
     }
@@ -177,7 +178,8 @@ impl MemberHandle {
         }
     }
 
-    /// Like `reply_as`, but returns a read that is too large to be evaluated on this task.
+    /// Like `reply_as`, but a read that is too large for this task is returned unevaluated, as the inner
+    /// `Err`.
     pub(crate) async fn dispatch_as(
         &self,
         proof: &Proof,
@@ -212,16 +214,16 @@ impl MemberHandle {
         (!state.is_joining()).then(|| state.members().clone())
     }
 
-    /// This member's own condition.
+    /// This member's local health.
     #[doc(hidden)]
     pub fn health(&self) -> Health {
         let mut health = *self.flags.health();
-        // The engine learns of corruption only one turn after a client's read has failed.
+        // Override the engine's flag, which is set only one loop iteration after a client's read has failed.
         health.is_damaged = self.damaged_values() > 0;
         health
     }
 
-    /// Completes at the next whole second of the member's clock, when its other periodic tasks wake too.
+    /// Completes at the next whole second of the member's clock, so that periodic tasks share one wake-up.
     #[doc(hidden)]
     pub fn next_second(&self) -> BoxFuture<'static, ()> {
         self.clock.sleep_until(next_multiple(self.clock.now(), 1000))
@@ -251,8 +253,8 @@ impl MemberHandle {
         run_on(&*self.readers, work).await
     }
 
-    /// Calls `piece` on the reader threads until it returns a result, and returns that with `work`. Other
-    /// long reads run between the calls. Dropping the future cancels the remaining calls.
+    /// Calls `piece` repeatedly on the reader threads until it returns a result, and returns the result and
+    /// `work`. Other long reads run between the calls. Dropping the future cancels the remaining calls.
     pub(crate) async fn run_steps_on_readers<W: Send + 'static, T: Send + 'static>(
         &self,
         mut work: W,
@@ -278,13 +280,13 @@ impl MemberHandle {
         MemberHandle { origin: Origin::Tool, ..self.clone() }
     }
 
-    /// A handle for replayed writes, which only a shadow accepts.
+    /// A handle for replayed writes, which only a shadow cluster (a migration target) accepts.
     #[doc(hidden)]
     pub fn for_replay(&self) -> MemberHandle {
         MemberHandle { origin: Origin::Replay, ..self.clone() }
     }
 
-    /// The member's gate, and the state of the addresses that it takes over.
+    /// The member's write gate, and the state of the etcd addresses that it takes over.
     #[doc(hidden)]
     pub fn take_over(&self) -> &Arc<TakeOver> {
         &self.flags.take_over
@@ -325,7 +327,7 @@ impl MemberHandle {
                 }
             }
             (state, request) => {
-                // The main loop copies whatever it changes while a view exists.
+                // Release the view early, because the main loop must copy on write while a view exists.
                 drop(state);
                 self.send_to_main_loop(caller, request, require_leader, began).await
             }
@@ -346,7 +348,7 @@ impl MemberHandle {
         began: Stopwatch,
     ) -> Completion {
         let size_bytes = write_bytes(&request);
-        // The filter keeps ordinary writes off the lock.
+        // Check only writes above 1 MiB, so that ordinary writes do not take the address book's lock.
         if let Some(bytes) = size_bytes.filter(|bytes| *bytes > 1 << 20)
             && let Some(member) = self.addresses.too_old_for(bytes)
         {
@@ -418,7 +420,8 @@ impl MemberHandle {
         self.flags.is_learner.load(Ordering::Relaxed)
     }
 
-    /// The engine's counters and sizes, and the lengths of the main loop's queues. `None` after the member has stopped.
+    /// The engine's counters and sizes, and the lengths of the main loop's queues. `None` after the member
+    /// has stopped.
     pub async fn measurements(&self) -> Option<(Measurements, QueueLengths)> {
         self.metrics.storage.waiting_writes.set(self.admission.waiting() as i64);
         self.metrics.storage.memory_waiters.set(self.memory().waiting() as i64);
@@ -434,15 +437,16 @@ impl MemberHandle {
         &self.metrics
     }
 
-    /// Waits until the status has this property. Returns false if the member stops first.
+    /// Waits until the status satisfies `property`. Returns false if the member stops first.
     pub async fn reaches(&self, property: impl FnMut(&Status) -> bool) -> bool {
         self.status.clone().wait_for(property).await.is_ok()
     }
 
     /// Waits until this member is ready for clients. Returns false if it stops first.
     ///
-    /// Ready means that the cluster has its attributes, and that it has applied every acknowledged write, so that
-    /// serializable reads are not stale after a restart. etcd gets the same effect from an entry that it proposes at startup.
+    /// Ready means that the cluster has its attributes, and that it has applied every acknowledged write, so
+    /// that serializable reads are not stale after a restart. etcd gets the same effect from an entry that it
+    /// proposes at startup.
     pub async fn serves(&self) -> bool {
         let of_the_process = self.on_behalf_of(Proof::OfTheProcess);
         while self.reaches(|status| status.is_ready || self.health().has_conflict).await {

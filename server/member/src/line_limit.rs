@@ -1,5 +1,5 @@
-//! Rate-limits log lines that a peer or client can trigger at will: at most one per second, with a count of the lines
-//! suppressed since the previous one.
+//! Rate-limits log lines that a peer or client can trigger at will: at most one per second, with a count of
+//! the lines suppressed since the previous one.
 
 use detcd_engine::time::Time;
 use std::sync::Mutex;

@@ -1,8 +1,8 @@
 //! Password hashing and login. Only password hashes leave this module.
 //!
-//! A login is verified against this member's stored hash on a dedicated thread, and is then replicated through Raft so
-//! that every member learns the token. If users changed between the two steps, the password may have changed, so it is
-//! verified again.
+//! A login is verified against this member's stored hash on a dedicated thread, and is then replicated
+//! through Raft so that every member learns the token. If users changed between the two steps, the password
+//! may have changed, so it is verified again.
 
 use crate::callers::Callers;
 use crate::handle::MemberHandle;

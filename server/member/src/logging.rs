@@ -38,7 +38,8 @@ pub(crate) struct Logs {
     releases: ReleaseLog,
     space: SpaceLog,
     refusals: LineLimit,
-    /// Limited separately, because a fork may be reported only once, right after another refusal.
+    /// Rate-limits reports of forked histories. Separate from `refusals`, because a fork may be reported only
+    /// once, right after another rejection.
     forks: LineLimit,
     slow_turns: LineLimit,
     large_deletes: LineLimit,
@@ -62,7 +63,7 @@ impl Logs {
         }
     }
 
-    /// Logs and measures the output of one turn.
+    /// Logs the output of one main loop iteration and updates the metrics.
     pub(crate) fn note(&mut self, now: Time, output: &Output, status: &Status, metrics: &Metrics) {
         let Metrics { tasks: metrics, storage, .. } = metrics;
         let effects = &output.effects;
@@ -104,7 +105,7 @@ impl Logs {
         }
     }
 
-    /// Measures a turn, and warns if it was slow.
+    /// Records the duration of a main loop iteration, and warns if it was slow.
     pub(crate) fn note_turn(&self, clock: &dyn Clock, inputs: usize, took: Duration, metrics: &TaskMetrics) {
         let Some(expected) = metrics.record_turn(inputs, took) else { return };
         if let Some(left_out) = self.slow_turns.due(clock.now()) {

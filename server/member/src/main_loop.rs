@@ -8,13 +8,13 @@
 //!   any task ──queries───▶ └───────────┘
 //! ```
 //!
-//! Each iteration (a *turn*) takes a bounded batch from each queue, passes it to `Engine::handle`, calls `Engine::poll`
-//! once and dispatches the output. The loop never waits for a disk, a socket or a lock that is held across an await.
-//! Turns continue during an fsync, and their writes share the next one.
+//! Each iteration (a *turn*) takes a bounded batch from each queue, passes it to `Engine::handle`, calls
+//! `Engine::poll` once and dispatches the output. The loop never waits for a disk, a socket or a lock that is
+//! held across an await. Iterations continue during an fsync, and their writes share the next one.
 //!
-//! The queues are separate because their backpressure differs. Requests and queries wait for room. Peer messages are
-//! dropped when the loop falls behind. Events and watch inputs are never refused; the work that the engine requested
-//! bounds the former, and flow control the latter.
+//! The queues are separate because their backpressure differs. Requests and queries wait for capacity. Peer
+//! messages are dropped when the loop falls behind. Events and watch inputs are never rejected: events are
+//! bounded by the work that the engine requested, and watch inputs by flow control.
 
 mod dispatch;
 mod turn;
@@ -63,11 +63,12 @@ const IDLE_MS: u64 = 1000;
 /// The interval between `StorageEvent::Surveyed` events.
 const SURVEY_INTERVAL_MS: u64 = 500;
 
-/// Observes the effects of every turn before they are dispatched. Intended for the simulator's checkers.
+/// Observes the effects of every loop iteration before they are dispatched. Intended for the simulator's
+/// checkers.
 pub trait Observer: Send + Sync + fmt::Debug {
-    /// Called after each turn, with the engine's resulting `status`.
+    /// Called after each iteration, with the engine's resulting `status`.
     fn turn(&self, now: Time, effects: &Effects, status: &Status);
-    /// Called for each peer message that the engine receives in the current turn.
+    /// Called for each peer message that the engine receives in the current iteration.
     #[doc(hidden)]
     fn receives(&self, _message: &PeerMessage) {}
 }
@@ -105,15 +106,15 @@ pub(crate) struct MainLoop {
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Box<QueuedResponse>>>,
     /// Received snapshots that the engine has yet to accept or reject.
     offered: Vec<TakenSnapshot>,
-    /// The store's revision after the previous turn.
+    /// The store's revision after the previous iteration.
     dispatched_revision: i64,
-    /// The gate after the previous turn.
+    /// The write gate after the previous iteration.
     dispatched_gate: Option<Gate>,
-    /// The evidence that has been persisted, or is being persisted.
+    /// The detected integrity faults that have been persisted, or are being persisted.
     evidence: Evidence,
     wake_at: Time,
     survey_at: Time,
-    /// The peak size of the index since the last survey.
+    /// The peak size of the index since the last `StorageEvent::Surveyed`.
     index_peak_bytes: u64,
 }
 
@@ -174,7 +175,7 @@ impl MainLoop {
         turn.queries.drain(..).for_each(|query| self.answer(now, query, queues));
         turn.watches.drain(..).for_each(|(stream, call)| self.handle_watch(now, stream, call));
         turn.requests.drain(..).for_each(|call| self.handle_request(now, call));
-        // Clear the flag first, so that a request abandoned during the scan is found in the next turn.
+        // Clear the flag first, so that a request abandoned during the scan is found in the next iteration.
         if self.sinks.flags.has_abandoned.swap(false, Ordering::AcqRel) {
             for id in self.replies.abandoned() {
                 self.engine.handle(now, Input::Abandon(id).into());
@@ -215,7 +216,8 @@ impl MainLoop {
         self.engine.handle(now, event);
     }
 
-    /// Answers a query. Send errors are ignored, because they only mean that the caller has stopped waiting.
+    /// Responds to a query. Send errors are ignored, because they only mean that the caller has stopped
+    /// waiting.
     fn answer(&mut self, now: Time, query: Query, queues: QueueLengths) {
         let state = self.engine.state();
         match query {

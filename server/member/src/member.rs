@@ -70,17 +70,17 @@ pub struct Deps {
     pub disk: Arc<dyn Disk>,
     /// The member's source of time.
     pub clock: Arc<dyn Clock>,
-    /// Sends to the other members.
+    /// The transport to the other members.
     pub transport: Arc<dyn Transport>,
     /// Encodes watch events, normally `wire::encode_batch`.
     pub encode_events: fn(&EventBatch) -> Arc<[Bytes]>,
-    /// Where long reads are evaluated.
+    /// The threads that evaluate long reads.
     pub readers: Arc<dyn Readers>,
     /// The member's metrics.
     pub metrics: Metrics,
     /// Authenticates clients.
     pub callers: Arc<Callers>,
-    /// Called with every turn's effects, in the simulator.
+    /// Receives the effects of every main loop iteration. Used by the simulator.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
@@ -101,16 +101,16 @@ pub struct Member {
     stop: oneshot::Sender<()>,
     main_loop: JoinHandle<()>,
     log_task: JoinHandle<()>,
-    /// `failed` has returned `MemberError::Removed`.
+    /// Whether `failed` has returned `MemberError::Removed`.
     was_removed: bool,
-    /// The last field, because dropping it closes the disk.
+    /// Must be the last field, because dropping it closes the disk.
     data_dir: DataDir,
 }
 
-/// Creates a data directory with this state. All members of a new cluster must be given the same one.
+/// Creates a data directory with this state. All members of a new cluster must be given the same state.
 ///
 /// # Errors
-/// `StartError::IsBegun` if the directory already holds a member. It is left unchanged.
+/// `StartError::IsBegun` if the directory already holds a member. The directory is left unchanged.
 pub async fn found(
     config: MemberConfig,
     state: State,
@@ -150,12 +150,13 @@ impl Member {
         &self.membership
     }
 
-    /// Where a transport delivers peer messages.
+    /// The inbox to which a transport delivers peer messages.
     pub fn peer_inbox(&self) -> PeerInbox {
         self.inbox.clone()
     }
 
-    /// Waits until the member cannot continue. The process must then exit, with a failure status unless it was removed.
+    /// Waits until the member cannot continue. The process must then exit, with a failure status unless it
+    /// was removed.
     pub async fn failed(&mut self) -> MemberError {
         let main_loop = &mut self.main_loop;
         let error = tokio::select! {
@@ -169,8 +170,9 @@ impl Member {
 
     /// Stops the member. No file changes after this returns.
     ///
-    /// A leader first transfers leadership, for at most one election timeout. Then the main loop stops, the transport
-    /// closes, the WAL and other pending disk operations finish, and the data directory is unlocked.
+    /// A leader first transfers leadership, for at most one election timeout. Then the main loop stops, the
+    /// transport closes, the WAL and other pending disk operations finish, and the data directory is
+    /// unlocked.
     pub async fn stop(self) {
         self.stop_tasks().await.release().await;
     }
@@ -189,14 +191,15 @@ impl Member {
         let _ = self.stop.send(());
         let ended = self.main_loop.await;
         self.transport.detach();
-        // The log task ends now, because the main loop and its background tasks held the senders of its queue.
+        // The log task ends now, because the main loop and its background tasks held the senders of its
+        // queue.
         if ended.is_err() || self.log_task.await.is_err() {
             tracing::error!("a member task panicked");
         }
         if self.was_removed
             && let Err(error) = self.data_dir.retire().await
         {
-            // The peers will report the removal again at the next start.
+            // Not fatal, because the peers will report the removal again at the next start.
             tracing::warn!(%error, "failed to record this member's removal in the data directory");
         }
         self.data_dir

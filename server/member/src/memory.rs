@@ -1,4 +1,5 @@
-//! The account from which requests and responses reserve memory (docs/storage.md#memory-budget). Not a stable API.
+//! The account from which requests and responses reserve memory (docs/storage.md#memory-budget). Not a stable
+//! API.
 //!
 //! Its capacity is the budget minus the memory of the program, the index and the log. A reservation that does
 //! not fit waits, and `ledger` decides for how long. No [`Use`] can starve another, so a request may hold a
@@ -95,7 +96,8 @@ impl Account {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
-    /// Whether unreserved memory and reads together leave enough room for the waiting requests.
+    /// Whether memory used without a reservation, plus the reservations of reads, leaves enough capacity for
+    /// the waiting requests.
     pub fn has_room_for_unreserved(&self) -> bool {
         let ledger = self.ledger();
         let read_bytes = ledger.reserved_bytes() - ledger.used_bytes(Use::Requests);

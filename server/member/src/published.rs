@@ -1,7 +1,7 @@
-//! Shares the engine's `ReadState` with the client threads, so that most reads need no turn of the main loop.
+//! Shares the engine's `ReadState` with the client threads, so that most reads bypass the main loop.
 //!
-//! The state is withdrawn during each turn, and reads then go through the queue. That keeps it current (I30),
-//! and lets the engine change its trees in place.
+//! The state is withdrawn during each loop iteration, and reads then go through the queue. That keeps it
+//! current (I30), and lets the engine change its trees in place.
 
 use detcd_engine::engine::ReadState;
 use std::sync::{Arc, Mutex, MutexGuard};

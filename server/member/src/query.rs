@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) enum Query {
     /// A view of the replicated state.
     State(oneshot::Sender<StateView>),
-    /// The position and the hash of that state.
+    /// The log position and the hash of the replicated state.
     Inspection(oneshot::Sender<Inspection>),
-    /// The figures for `/metrics`.
+    /// The values for `/metrics`.
     Measurements(oneshot::Sender<(Measurements, QueueLengths)>),
     /// At most `limit` of the watchers that are behind.
     LaggingWatchers { limit: usize, answer: oneshot::Sender<Vec<LaggingWatcher>> },
@@ -30,7 +30,7 @@ pub(crate) enum Query {
     },
 }
 
-/// Sends a query and waits for its answer.
+/// Sends a query and waits for its response.
 ///
 /// # Errors
 /// `Stopped`: the main loop has ended.
@@ -46,11 +46,11 @@ pub(crate) async fn ask<T>(
 /// The outcome of `Query::InstallSnapshot`.
 #[derive(Debug)]
 pub(crate) enum InstallOutcome {
-    /// The engine has installed it, and its file has its final name.
+    /// The engine has installed the snapshot, and the file has its final name.
     Installed,
     /// The member's state is at least as new.
     NotNeeded(SnapshotTmp),
-    /// The engine has rejected it, and the main loop has logged the reason.
+    /// The engine has rejected the snapshot, and the main loop has logged the reason.
     Refused(SnapshotTmp),
 }
 
@@ -67,7 +67,7 @@ pub struct Inspection {
     pub state_hash: u128,
 }
 
-/// The lengths of the main loop's queues at the start of a turn.
+/// The lengths of the main loop's queues at the start of an iteration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueLengths {
     /// Client requests.

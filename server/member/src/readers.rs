@@ -1,4 +1,5 @@
-//! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
+//! The reader threads, which evaluate long reads. On a client's thread these would delay all its other
+//! clients.
 
 use crate::clock::Stopwatch;
 use crate::observation::cost;

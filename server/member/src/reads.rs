@@ -6,9 +6,10 @@
 //!   watch events ─▶ events ─────────────────┘             └─▶ streamed: loaded and encoded as the client reads
 //! ```
 //!
-//! `evaluate` finds the records, on the client's task if they are few and otherwise on the reader threads. They are stubs,
-//! like those in the engine's write replies and watch events. `load` is the only place that loads values for clients, and
-//! owns the memory limit and the cache policy. RangeStream has messages of its own, in `range_chunks`.
+//! `evaluate` finds the records, on the client's task if they are few and otherwise on the reader threads.
+//! The records are stubs (their values are not loaded), like those in the engine's write replies and watch
+//! events. `load` is the only place that loads values for clients, and owns the memory limit and the cache
+//! policy. RangeStream has messages of its own, in `range_chunks`.
 
 mod error;
 mod evaluate;

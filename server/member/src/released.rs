@@ -1,4 +1,5 @@
-//! Paths and functions that released programs use (docs/rust-api.md). Nothing else in this crate depends on them.
+//! Paths and functions that are kept for compatibility with programs written against earlier releases
+//! (docs/rust-api.md). Nothing else in this crate depends on them.
 //!
 //! Each module here is re-exported by the public module of the same name.
 
@@ -58,7 +59,7 @@ pub(crate) mod grpc {
     use tonic::metadata::MetadataMap;
 
     impl Service {
-        /// Handles a Range, returning the response in pieces with all its values in memory.
+        /// Handles a Range, returning the response in chunks with all its values in memory.
         ///
         /// # Errors
         /// Returns etcd's status codes and messages; see `wire::error`.
@@ -134,8 +135,8 @@ pub(crate) mod member {
         Options::default().restart(engine, data_dir, wal_segment_bytes, deps, seed).await
     }
 
-    /// Like `restart`, for the sole survivor of a cluster. It becomes a single-member cluster, and the other
-    /// members are removed permanently. Changes nothing if it is already the only member.
+    /// Like `restart`, for the only member of a cluster that is left. It becomes a single-member cluster, and
+    /// the other members are removed permanently. Changes nothing if it is already the only member.
     ///
     /// # Errors
     /// `StartError::NoSurvivor` if it has no state from which a cluster could continue. Otherwise fails like

@@ -5,8 +5,9 @@
 //!                                            └──────▶ damaged: retried every second until found or compacted
 //! ```
 //!
-//! A value is identified by its key and position and verified against the hash in the index, so any member is a safe
-//! source. Fetched values are not kept: the rewrite reads the file through the same path, and fetches them again.
+//! A value is identified by its key and position and verified against the hash in the index, so any member is
+//! a safe source. Fetched values are not kept: the rewrite reads the file through the same path, and fetches
+//! them again.
 //!
 //! `member::refetch` repairs the files that a start needs.
 
@@ -63,7 +64,7 @@ pub(crate) struct Repairer {
 #[derive(Debug, Default)]
 struct Progress {
     is_retrying: bool,
-    /// As last reported to the engine.
+    /// Whether the member has corrupt data, as last reported to the engine.
     is_damaged: bool,
 }
 
@@ -78,7 +79,7 @@ impl Repair for Repairer {
                 let length = window_len(rest.iter().take(VALUES_MAX).map(|stub| &**stub));
                 let (window, later) = rest.split_at_mut(length);
                 first_failure = first_failure.and(self.recover_window(window).await);
-                // Each further window would wait for the same peers.
+                // Stop early, because each further window would wait for the same unavailable peers.
                 if first_failure.as_ref().is_err_and(|failure| failure.verdict == Verdict::Unavailable) {
                     break;
                 }
@@ -129,8 +130,8 @@ impl Repairer {
         Err(failure)
     }
 
-    /// Reads from the current files, which may have replaced those of the failed read. Returns a verdict for each stub,
-    /// and whether all failures are corruption rather than I/O errors.
+    /// Reads from the current files, which may have replaced those of the failed read. Returns a verdict for
+    /// each stub, and whether all failures are corruption rather than I/O errors.
     async fn read_current(&self, state: &StateView, stubs: &mut [&mut RecordRef]) -> (Vec<Verdict>, bool) {
         let view = state.store();
         let current = |stub: &RecordRef| kept_put(view, stub.key(), stub.position());
@@ -147,7 +148,7 @@ impl Repairer {
         (verdicts, failures.values().all(DiskError::is_corruption))
     }
 
-    /// Asks all peers at once, so that one that is down causes no delay.
+    /// Requests the values from all peers concurrently, so that an unavailable peer causes no delay.
     async fn fetch_from_peers(
         &self,
         state: &StateView,
@@ -178,7 +179,7 @@ impl Repairer {
                     Outcome::NotApplied | Outcome::Found => Verdict::Unavailable,
                 };
                 verdicts[at] = verdicts[at].max(verdict);
-                // I22
+                // I22: use a fetched value only if it matches the hash in the index.
                 if !stubs[at].is_loaded()
                     && let Some(loaded) = stubs[at].with_value(&fetched.value)
                 {
@@ -190,7 +191,7 @@ impl Repairer {
         }
     }
 
-    /// Reports the damage to the engine and the metrics, and starts the retry task if needed.
+    /// Reports the corruption to the engine and the metrics, and starts the retry task if needed.
     pub(crate) fn damage_changed(self: &Arc<Self>) {
         let (damage, mut progress) = (&self.member.store.damage, self.progress());
         let count = damage.version_count();

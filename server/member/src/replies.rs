@@ -1,8 +1,8 @@
 //! Maps pending requests to their waiting clients.
 //!
-//! Request IDs increase and complete roughly in order, so waiters are kept in a ring buffer indexed by the counter,
-//! without hashing or searching. A slow request pins the front of the ring, and each later request then takes eight
-//! bytes until the slow one completes.
+//! Request IDs increase and complete roughly in order, so waiters are kept in a ring buffer indexed by the
+//! counter, without hashing or searching. A slow request pins the front of the ring, and each later request
+//! then takes eight bytes until the slow one completes.
 
 use crate::reads::Unloaded;
 use detcd_engine::effects::Read;
@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 /// The main loop's response to a client's task.
 #[derive(Debug)]
 pub(crate) enum Completion {
-    /// The engine has answered.
+    /// The engine's final result.
     Done(Result<Reply, RequestError>),
     /// A write was applied, and the values that it returns are not loaded.
     Unloaded(Box<Unloaded<Reply>>),
-    /// A query with the view to read: the client's task evaluates it.
+    /// A read and the view to run it on. The client's task evaluates it.
     Read(Box<Read>),
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum Completion {
 pub(crate) struct Replies {
     member: MemberId,
     boot: u32,
-    /// The counter of the ring's front.
+    /// The request counter of the ring's first slot.
     front: u64,
     ring: VecDeque<Option<oneshot::Sender<Completion>>>,
 }

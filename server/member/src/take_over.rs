@@ -28,7 +28,7 @@ pub struct TakeOver {
 
 #[derive(Debug, Default)]
 struct State {
-    /// `None` while the member is joining.
+    /// The write gate. `None` while the member is joining.
     gate: Option<Gate>,
     /// The attempt number of each cutover that has requested the addresses.
     requests: Vec<u32>,
@@ -48,7 +48,7 @@ impl TakeOver {
         self.state.lock().expect("no panic while it is held")
     }
 
-    /// The gate as this member has applied it. `None` while it is joining.
+    /// The write gate as applied by this member. `None` while the member is joining.
     pub fn gate(&self) -> Option<Gate> {
         self.state().gate
     }
@@ -81,7 +81,7 @@ impl TakeOver {
         (state.urls, state.addresses) = (urls, addresses);
     }
 
-    /// The last `report`.
+    /// The values of the last call to `report`.
     pub(crate) fn reported(&self) -> (Vec<String>, Addresses) {
         let state = self.state();
         (state.urls.clone(), state.addresses.clone())

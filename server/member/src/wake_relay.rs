@@ -1,7 +1,8 @@
-//! Wakes a client thread once for all the responses of a turn. Not a stable API.
+//! Wakes a client thread once for all the responses of a main loop iteration. Not a stable API.
 //!
-//! Waking a task on another thread is a system call. That thread then writes one response and sleeps again, often on the main
-//! loop's core. So during a `batch`, the wakers of connections are only queued, and their own thread calls them afterwards.
+//! Waking a task on another thread is a system call. That thread then writes one response and sleeps again,
+//! often on the main loop's core. So during a `batch`, the wakers of connections are only queued, and their
+//! own thread calls them afterwards.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -24,7 +25,7 @@ pub struct WakeRelay {
 }
 
 impl WakeRelay {
-    /// Must be polled for as long as any attached future.
+    /// Calls the queued wakers. Must be polled for as long as any attached future is alive.
     pub async fn run(self: Arc<Self>) -> Infallible {
         let mut due = Vec::new();
         loop {
@@ -68,7 +69,8 @@ impl Wake for Relayed {
                 relays.push(Arc::clone(&self.relay));
             }
         };
-        // The destructor of another thread-local can wake a task.
+        // Use `try_with`, because another thread-local's destructor can wake a task after `BATCH` is
+        // destroyed.
         if BATCH.try_with(|batch| batch.borrow_mut().as_mut().map(queue)) != Ok(Some(())) {
             self.task.wake_by_ref();
         }

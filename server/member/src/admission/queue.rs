@@ -1,7 +1,8 @@
 //! Self-clocked fair queueing (Golestani, 1994).
 //!
-//! Each item gets a virtual finish time: that of its flow's previous item, or the current virtual time, plus its cost.
-//! Items leave in that order. Every cost is positive, so virtual time reaches each item however many others arrive.
+//! Each item gets a virtual finish time: that of its flow's previous item, or the current virtual time, plus
+//! its cost. Items leave in that order. Every cost is positive, so virtual time reaches each item however
+//! many others arrive.
 //!
 //! Bytes are shared equally among users, then among a user's connections, and then among a connection's size
 //! classes, which are up to 25% apart. A small item therefore also overtakes a burst of large ones on its own
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Flow {
-    /// Without a user, each connection gets a full share.
+    /// The authenticated user. If `None`, the connection gets a full share, as if it were a separate user.
     pub(crate) user: Option<String>,
     pub(crate) connection: u64,
 }
@@ -22,7 +23,7 @@ pub(crate) struct Ticket {
     number: u64,
 }
 
-/// The three leading bits of a size.
+/// The size class of `bytes`: the size rounded down to its three most significant bits.
 fn class_of(bytes: u64) -> u64 {
     let shift = bytes.ilog2().saturating_sub(2);
     bytes >> shift << shift
@@ -35,7 +36,7 @@ struct Waiting<T> {
     item: T,
 }
 
-/// A flow that has items.
+/// The state of a flow that has queued items.
 #[derive(Debug, Default)]
 struct Backlog {
     last_finish: u128,
@@ -45,9 +46,9 @@ struct Backlog {
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     waiting: BTreeMap<Ticket, Waiting<T>>,
-    /// By user, then by connection, and then by the class of the size.
+    /// The backlogs, keyed by user, connection and size class.
     backlogs: BTreeMap<Option<String>, BTreeMap<u64, BTreeMap<u64, Backlog>>>,
-    /// The finish time of the last dequeued item.
+    /// The virtual time: the finish time of the last dequeued item.
     now: u128,
     last_number: u64,
 }
@@ -95,7 +96,7 @@ impl<T> FairQueue<T> {
         self.remove(ticket)
     }
 
-    /// Returns `None` if the item is no longer queued.
+    /// Removes an item. Returns `None` if it is no longer queued.
     pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<T> {
         let Waiting { flow, bytes, item } = self.waiting.remove(&ticket)?;
         let connections = self.backlogs.get_mut(&flow.user).expect("the user has an item");

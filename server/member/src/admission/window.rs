@@ -5,17 +5,18 @@
 //! latency of an unloaded cluster.
 
 const LIMIT_BYTES_MIN: u64 = 512 * 1024;
-/// Raft keeps no more than a few megabytes in flight to a follower.
+/// The maximum window size. Comparable to Raft's send window to a follower, which is 8 to 32 MiB.
 const LIMIT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const DELAY_FACTOR: u64 = 3;
-/// A write up to this size adds no noticeable latency, so it does not wait for larger ones to leave the window.
+/// A write up to this size adds no noticeable latency, so it does not wait for larger ones to leave the
+/// window.
 const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Window {
     limit_bytes: u64,
     used_bytes: u64,
-    /// The part of `used_bytes` that is small writes.
+    /// The portion of `used_bytes` that belongs to small writes.
     small_bytes: u64,
     /// An estimate of the latency without queueing.
     base_ms: u64,
@@ -52,9 +53,11 @@ impl Window {
         self.small_bytes -= if_small(bytes);
     }
 
-    /// Adapts to a write's latency. `is_limiting` says whether other writes are waiting for room.
+    /// Adjusts the limit based on a write's latency. `is_limiting` is true if other writes are waiting for
+    /// admission.
     pub(super) fn observe(&mut self, bytes: u64, latency_ms: u64, was_alone: bool, is_limiting: bool) {
-        // Only a write that cannot have queued shows that the cluster has become slower.
+        // Only a small write that ran alone may raise the base latency, because its latency includes no
+        // queueing.
         let rise_ms = u64::from(was_alone && bytes <= SMALL_BYTES_MAX);
         self.base_ms = latency_ms.min(self.base_ms.saturating_add(rise_ms));
         if latency_ms >= DELAY_FACTOR * self.base_ms {

@@ -1,8 +1,9 @@
 //! `--auth-lockout`: limits password guessing by locking a user out after failed logins.
 //!
-//! Three failures are free. Each further failure doubles the lockout, from one second up to the maximum, and even the
-//! correct password is rejected during it. The count resets after a successful login, or after the maximum lockout
-//! passes without another failure. Each member counts separately, and a restart resets the counts.
+//! Three failures are free. Each further failure doubles the lockout, from one second up to the maximum, and
+//! even the correct password is rejected during it. The count resets after a successful login, or after the
+//! maximum lockout passes without another failure. Each member counts separately, and a restart resets the
+//! counts.
 
 use detcd_engine::time::Time;
 use std::collections::BTreeMap;

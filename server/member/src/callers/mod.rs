@@ -1,11 +1,12 @@
 //! Authentication: turns a request's credentials into a caller that the engine can authorize.
 //!
-//! The credentials are a simple token, a signed token (JWT) or the connection's client certificate. This module
-//! verifies them; the engine authorizes the user from the replicated state. As in etcd, credentials are not checked
-//! while auth is disabled.
+//! The credentials are a simple token, a signed token (JWT) or the connection's client certificate. This
+//! module verifies them; the engine authorizes the user from the replicated state. As in etcd, credentials
+//! are not checked while auth is disabled.
 //!
-//! A simple token or certificate gets this member's current auth revision, read *before* the token lookup. Any change
-//! that invalidates the token in between also makes that revision stale, so the request is rejected.
+//! A simple token or certificate gets this member's current auth revision, read *before* the token lookup.
+//! Any change that invalidates the token in between also makes that revision stale, so the request is
+//! rejected.
 
 mod lockout;
 mod simple;
@@ -77,7 +78,7 @@ pub trait SignedTokens: Send + Sync + fmt::Debug {
 pub struct Callers {
     clock: Arc<dyn Clock>,
     passwords: Arc<dyn Passwords>,
-    /// If set, replaces simple tokens.
+    /// The issuer of signed tokens. If set, simple tokens are not used.
     signed: Option<Arc<dyn SignedTokens>>,
     simple: Mutex<SimpleTokens>,
     lockout: Mutex<Lockout>,
@@ -151,7 +152,8 @@ impl Callers {
         changes.into_iter().for_each(|change| simple.change(now, change));
     }
 
-    /// `None` unless the proof is a valid simple token.
+    /// Keeps a simple token from expiring until the returned guard is dropped. Returns `None` unless `proof`
+    /// is a valid simple token.
     pub(crate) fn hold(self: &Arc<Self>, proof: &Proof) -> Option<HeldToken> {
         let Proof::Token(token) = proof else { return None };
         let is_held = lock(&self.simple).hold(self.clock.now(), token);

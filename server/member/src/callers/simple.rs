@@ -56,7 +56,7 @@ impl SimpleTokens {
         }
     }
 
-    /// Also renews the token.
+    /// Returns the user of a valid token, and renews the token.
     pub(super) fn user_of(&mut self, now: Time, token: &Secret) -> Option<String> {
         self.renew(now, token).map(|found| found.user.clone())
     }

@@ -1,5 +1,5 @@
-//! Determines a joining member's identity. `--initial-cluster` must match the running cluster's membership. The checks
-//! and messages follow etcd (`server/etcdserver/api/membership`).
+//! Determines a joining member's identity. `--initial-cluster` must match the running cluster's membership.
+//! The checks and messages follow etcd (`server/etcdserver/api/membership`).
 
 use super::{ServerConfig, sorted_texts};
 use detcd_engine::ids::MemberId;

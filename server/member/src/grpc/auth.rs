@@ -1,4 +1,4 @@
-//! The Auth service. Plaintext passwords stop here; only their hashes are passed on.
+//! The Auth service. Passwords are hashed here, so the engine never sees them in plaintext.
 
 use super::{CallMetadata, Service};
 use crate::log_in;
@@ -98,7 +98,8 @@ impl pb::auth_server::Auth for Service {
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
-    /// Without a password, the request's hash is stored, as in etcd. No password matches an empty hash.
+    /// If the password is empty, stores the request's `hashed_password` instead, as etcd does. An empty hash
+    /// matches no password.
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,

@@ -1,8 +1,8 @@
 //! `Maintenance.Snapshot`: streams the state as a file that etcd's tools can read, with etcd's message size.
 //!
-//! The backup reads one view of the state. The reader threads count pages, encode them and compute the checksum one
-//! chunk at a time, each only after the client has consumed the previous chunk. If the client disconnects, the work is
-//! dropped.
+//! The backup reads one view of the state. The reader threads count pages, encode them and compute the
+//! checksum one chunk at a time, each only after the client has consumed the previous chunk. If the client
+//! disconnects, the work is dropped.
 
 use crate::handle::MemberHandle;
 use crate::metrics::HeldView;
@@ -32,7 +32,7 @@ pub struct Backup {
     member: MemberHandle,
     /// Messages that have been produced but not yet consumed.
     ready: IntoIter<pb::SnapshotResponse>,
-    /// `None` once the last message has been produced.
+    /// The state for producing further messages. `None` once the last message has been produced.
     rest: Option<Rest>,
 }
 

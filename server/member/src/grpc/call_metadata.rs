@@ -12,7 +12,7 @@ pub(super) struct CallMetadata {
     pub(super) require_leader: bool,
     /// The caller's credentials.
     pub(super) proof: Proof,
-    /// See `MIGRATION`.
+    /// The kind of client, as given by the `MIGRATION` metadata key.
     pub(super) origin: Origin,
 }
 

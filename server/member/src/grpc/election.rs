@@ -14,8 +14,7 @@ use tonic::{Request, Response, Status};
 impl pb::election_server::Election for Service {
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
 
-    /// As in etcd, the header is from when the candidate's key was created, however long the candidate then
-    /// waited.
+    /// As in etcd, the response header reflects the creation of the candidate's key, not the end of its wait.
     async fn campaign(
         &self,
         request: Request<pb::CampaignRequest>,

@@ -1,5 +1,5 @@
-//! The KV service. The handlers of the most frequent RPCs (Range, Put, DeleteRange, Txn) take only metadata and messages, so a
-//! server can call them without going through tonic.
+//! The KV service. The handlers of the most frequent RPCs (Range, Put, DeleteRange, Txn) take only metadata
+//! and messages, so a server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
 use crate::handle::MemberHandle;
@@ -167,7 +167,8 @@ async fn next_chunk(
 impl pb::kv_server::Kv for Service {
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
 
-    /// tonic needs the whole message, so this has a memory limit. detcd's own servers send `range_answer` in pieces.
+    /// Builds the whole response in memory, subject to a size limit, because tonic cannot send a message
+    /// incrementally. detcd's own servers call `range_answer` and send its result in chunks.
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         let answer = self.range_answer(&metadata, request).await?;

@@ -37,7 +37,7 @@ impl Service {
         Ok(StreamedResponse::of_lease(lease::time_to_live_response(self.header(revision, term), response)))
     }
 
-    /// `LeaseKeepAlive`, for a server that calls it without tonic.
+    /// Handles `LeaseKeepAlive` for a server that bypasses tonic.
     #[doc(hidden)]
     pub fn keep_alives(
         self: Arc<Service>,
@@ -47,8 +47,8 @@ impl Service {
         let metadata = self.call_metadata(metadata)?;
         let leader_watch = metadata.require_leader.then(|| self.member.open_watch(true));
         let service = Arc::clone(&self);
-        // The token is held only after the first renewal, because this member may not have applied the login
-        // before.
+        // Pin the token only after the first renewal, because until then this member may not have applied the
+        // login.
         let token = matches!(metadata.proof, Proof::Token(_)).then(|| Arc::new(OnceLock::new()));
         let renew = move |id| {
             let (service, metadata, token) = (Arc::clone(&service), metadata.clone(), token.clone());
@@ -128,14 +128,15 @@ impl pb::lease_server::Lease for Service {
 /// One stream of keepalives.
 struct KeepAlives {
     service: Arc<Service>,
-    /// With `hasleader`: a watch stream without watchers, which the member ends after too long without a leader.
+    /// An empty watch stream that detects leader loss: the member ends it after too long without a leader.
+    /// Set only with `hasleader`.
     leader_watch: Option<WatchStream>,
-    /// Dropping it abandons the renewals in flight.
+    /// The renewal responses. Dropping this stream cancels the renewals in flight.
     responses: KeepAliveStream,
 }
 
 impl KeepAlives {
-    /// `None` once the client has no more requests.
+    /// Returns the next response, or `None` after the client has closed its side and all responses are sent.
     async fn next(&mut self) -> Option<Result<pb::LeaseKeepAliveResponse, Status>> {
         tokio::select! {
             biased;

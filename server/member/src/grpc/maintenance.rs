@@ -55,7 +55,8 @@ impl pb::maintenance_server::Maintenance for Service {
             self.member.add_disk_alarm(&mut response);
         }
         let response = maintenance::alarm_response(self.header(revision, term), response);
-        // etcd commits this request, so `endpoint health` takes an empty list as proof that writes work.
+        // etcd commits this request through Raft, so `endpoint health` assumes that writes work if the list
+        // is empty. Fail if they do not.
         if is_read && response.alarms.is_empty() && self.member.health().are_writes_blocked() {
             return Err(status(RequestError::Timeout));
         }
@@ -110,7 +111,8 @@ impl pb::maintenance_server::Maintenance for Service {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let metadata = self.call_metadata_allowing_learner(request.metadata())?;
-        // An archiver reports its own backups, and a migration's snapshot is not a backup.
+        // Count only application snapshots as backups. An archiver reports its own backups, and a migration's
+        // snapshot is not one.
         let diagnostics =
             (metadata.origin == Origin::Application).then(|| Arc::clone(&self.member.diagnostics));
         self.administrator(metadata).await?;

@@ -1,8 +1,8 @@
-//! The gRPC services: decode a request, pass it to the member, await the result and encode it. They contain no request
-//! semantics.
+//! The gRPC services: decode a request, pass it to the member, await the result and encode it. They contain
+//! no request semantics.
 //!
-//! The same source compiles against tonic and the simulated tonic, so it uses only what both provide. Listeners,
-//! limits, health checks and reflection are outside this crate.
+//! The same source compiles against tonic and the simulated tonic, so it uses only what both provide.
+//! Listeners, limits, health checks and reflection are outside this crate.
 
 mod auth;
 mod backup;
@@ -39,7 +39,7 @@ pub use crate::peer::certificates::CERTIFICATE_NAME;
 /// leases from standby.
 #[doc(hidden)]
 pub const MIGRATION: &str = "detcd-migration";
-/// The value of that key in calls that replay revisions on a shadow.
+/// The value of `MIGRATION` in calls that replay etcd's revisions on a shadow cluster (a migration target).
 #[doc(hidden)]
 pub const REPLAY: &str = "replay";
 
@@ -95,7 +95,8 @@ impl Service {
         &self.member.diagnostics.activity
     }
 
-    /// The user whose credentials are in a call's metadata, for logs. `None` if auth is off or they are invalid.
+    /// The user whose credentials are in a call's metadata, for logs. `None` if auth is off or they are
+    /// invalid.
     pub fn user_name(&self, metadata: &MetadataMap) -> Option<String> {
         let proof = call_metadata::read(metadata).ok()?.proof;
         match self.member.callers.caller(&proof, &self.member.status()) {
@@ -128,7 +129,8 @@ impl Service {
         Ok(())
     }
 
-    /// For a call that learners serve too. A witness returns a learner's error, after which etcd's client tries another endpoint.
+    /// Like `call_metadata`, but accepts the call on a learner. A witness rejects it with the learner error,
+    /// which makes etcd's client try another endpoint.
     fn call_metadata_allowing_learner(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         if self.member.me.is_witness() {
             return Err(wire::error::status(RequestError::NotSupportedForLearner));
@@ -136,8 +138,8 @@ impl Service {
         self.call_metadata_without_data(metadata)
     }
 
-    /// For a call that a witness serves too. With `hasleader: true`, fails immediately if this member has no
-    /// leader.
+    /// Like `call_metadata`, but accepts the call on a learner or a witness. With `hasleader: true`, fails
+    /// immediately if this member has no leader.
     fn call_metadata_without_data(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         let metadata = call_metadata::read(metadata).map_err(wire::error::status)?;
         if metadata.require_leader && self.member.status().leader.is_none() {

@@ -199,7 +199,7 @@ impl Operations for Service {
         &self,
         request: Request<RevisionAtRequest>,
     ) -> Result<Response<RevisionAtResponse>, Status> {
-        // Looked up first, because the age refers to the arrival of the request.
+        // Look up the revision before authorizing, because the age is relative to the request's arrival.
         let revision = self.revision_of_age(request.get_ref().age_ms);
         self.any_user(self.call_metadata_allowing_learner(request.metadata())?).await?;
         Ok(Response::new(RevisionAtResponse { revision: revision? }))
@@ -232,7 +232,8 @@ impl Operations for Service {
             request.into_inner();
         check_bounds("limit", limit, LIMITS)?;
         let range = key_range(key, range_end)?;
-        // The view may be newer, but the permission was checked only up to this revision.
+        // Cap the results at this revision. The view may be newer, but permission was checked only up to
+        // here.
         let revision = self.read_barrier(metadata, range.clone()).await?;
         let revisions = min_revision..=if max_revision > 0 { max_revision.min(revision) } else { revision };
         let (view, _held) =

@@ -11,10 +11,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, ready};
 
-/// Large enough to amortize a main loop turn and a read-index round, but a small part of the main loop's
-/// queue.
+/// The maximum number of concurrent renewals per stream. Large enough to amortize a main loop iteration and a
+/// read-index round, but small relative to the main loop's queue.
 const IN_FLIGHT_MAX: usize = 256;
-/// How far a stream is read ahead to find repeats. Each request takes about 50 bytes.
+/// The maximum number of requests that are read ahead to find repeats. Each takes about 50 bytes.
 const UNANSWERED_MAX: usize = 32 * 1024;
 
 /// Where the response to a request comes from.
@@ -23,17 +23,18 @@ enum Source {
     Shared(LeaseId),
 }
 
-/// If `requests` yields an error, stops reading, and yields that error after the responses to earlier
-/// requests.
+/// Calls `renew` for the requests and yields the results in order. If `requests` yields an error, stops
+/// reading, and yields that error after the responses to earlier requests.
 pub(super) fn renewals<T: Clone, E: Clone, F: Future<Output = Result<T, E>>>(
     requests: impl Stream<Item = Result<LeaseId, E>> + Unpin,
     renew: impl Fn(LeaseId) -> F,
 ) -> impl Stream<Item = Result<T, E>> {
     let (mut requests, mut error) = (requests.fuse(), None);
     let (mut unanswered, mut running) = (VecDeque::new(), FuturesOrdered::new());
-    // The renewals that have not begun, and how many further requests each will answer.
+    // The renewals that have not started, and the number of repeated requests that share each one.
     let (mut waiting, mut repeats) = (VecDeque::new(), BTreeMap::<LeaseId, usize>::new());
-    // One result per lease is enough, because its repeats precede its next renewal.
+    // The results that repeats share. One per lease is enough, because a lease's repeats are all answered
+    // before its next renewal.
     let mut shared = BTreeMap::new();
     let begin = move |lease, repeats: usize| renew(lease).map(move |result| (lease, repeats, result));
     stream::poll_fn(move |cx| {

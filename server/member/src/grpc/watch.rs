@@ -1,7 +1,7 @@
 //! The Watch service: each client stream maps to one watch stream in the member.
 //!
-//! There is no task or channel between the member and the socket. The response stream itself polls both sides, so an
-//! event costs one wake-up. Watches continue if the client half-closes the stream.
+//! There is no task or channel between the member and the socket. The response stream itself polls both
+//! sides, so an event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
 use crate::callers::Proof;
@@ -67,7 +67,8 @@ impl Service {
 impl pb::watch_server::Watch for Service {
     type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
-    /// tonic needs whole messages. detcd's own servers send `watch_answers` in pieces.
+    /// Builds each response in memory, because tonic cannot send a message incrementally. detcd's own servers
+    /// call `watch_answers` and send large responses in chunks.
     async fn watch(
         &self,
         request: Request<Streaming<pb::WatchRequest>>,

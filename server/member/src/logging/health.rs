@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 /// The interval between warnings about an ongoing wait.
 const REPEAT_MS: u64 = 5000;
-/// A checkpoint writes many megabytes.
+/// The threshold for a slow-checkpoint warning. High, because a checkpoint writes many megabytes.
 const SLOW_CHECKPOINT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

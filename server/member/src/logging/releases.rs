@@ -4,7 +4,7 @@ use detcd_engine::engine::Status;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::release::Release;
 
-/// The versions as last logged.
+/// The cluster version state as last logged.
 #[derive(Debug)]
 pub(crate) struct ReleaseLog {
     cluster: ClusterId,

@@ -11,7 +11,7 @@ pub struct DiskMetrics {
     pub(crate) wal_fsync: Histogram,
     wal_fsync_fine: Histogram,
     wal_write: Histogram,
-    /// A gauge, to match etcd.
+    /// The bytes written to the WAL. A gauge rather than a counter, to match etcd.
     wal_write_bytes: IntGauge,
     checkpoint_fsync: Histogram,
     received_fsync: Histogram,

@@ -1,8 +1,8 @@
 //! A member's Prometheus metrics, under etcd's names where etcd measures the same thing.
 //!
-//! Metrics are grouped by component: disk, peer transport, client requests and watches, and internal tasks. Every
-//! metric in a group exists from startup, at zero. The member's behaviour never depends on a metric. The engine's
-//! counters are not here; they are read on demand (`MemberHandle::measurements`).
+//! Metrics are grouped by component: disk, peer transport, client requests and watches, and internal tasks.
+//! Every metric in a group exists from startup, at zero. The member's behaviour never depends on a metric.
+//! The engine's counters are not here; they are read on demand (`MemberHandle::measurements`).
 //!
 //! docs/metrics.md lists all metrics, including those that exist only in detcd or only in etcd.
 

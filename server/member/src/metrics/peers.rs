@@ -115,7 +115,7 @@ impl PeerMetrics {
         self.disconnected.with_label_values(&labels).inc();
     }
 
-    /// The response times of pings.
+    /// The histogram of ping round-trip times to a peer.
     pub(crate) fn round_trips(&self, to: MemberId) -> Histogram {
         self.round_trip.with_label_values(&[to.to_string()])
     }

@@ -80,7 +80,7 @@ pub struct RequestMetrics {
     events_sent: IntCounter,
     events_pending: IntGauge,
     promotions: IntCounter,
-    /// Labelled by error message.
+    /// Failed learner promotions, labelled by error message.
     promotions_refused: IntCounterVec,
 }
 

@@ -26,7 +26,8 @@ pub struct TaskMetrics {
     /// Indexed by `DiskWork`.
     disk_waits: [Gauge; 4],
     degraded: IntGauge,
-    /// The wrapper keeps the auto traits of this released type.
+    /// Wrapped in `AssertUnwindSafe` so that `TaskMetrics`, which is in the stable API, keeps its auto
+    /// traits.
     handovers: AssertUnwindSafe<IntCounterVec>,
     /// In milliseconds, to match etcd.
     compaction_ms: Histogram,
@@ -110,12 +111,12 @@ impl TaskMetrics {
         self.handovers.with_label_values(&[cause]).inc();
     }
 
-    /// Sets the duration above which a turn counts as slow.
+    /// Sets the duration above which a main loop iteration counts as slow.
     pub fn call_slow_after(&self, turn: Duration) {
         self.slow_turn_ms.store(u64::try_from(turn.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Records a turn of the main loop. Returns the threshold if the turn exceeded it.
+    /// Records a main loop iteration. Returns the slow threshold if the iteration exceeded it.
     pub(crate) fn record_turn(&self, inputs: usize, took: Duration) -> Option<Duration> {
         self.turn.observe(took.as_secs_f64());
         self.turn_inputs.observe(inputs as f64);

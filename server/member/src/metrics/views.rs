@@ -1,5 +1,5 @@
-//! Tracks the state views held by long-running work: large range responses, hashes, backups and snapshots. Data that is
-//! overwritten or deleted meanwhile stays in memory until the view is released.
+//! Tracks the state views held by long-running work: large range responses, hashes, backups and snapshots.
+//! Data that is overwritten or deleted meanwhile stays in memory until the view is released.
 
 use crate::clock::Stopwatch;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ pub struct HeldViews(Arc<Mutex<Held>>);
 
 #[derive(Debug, Default)]
 struct Held {
-    /// The number of the most recently held view.
+    /// The sequence number of the most recently held view.
     begun: u64,
     /// Start times by view number, so the oldest is first.
     since: BTreeMap<u64, Stopwatch>,

@@ -1,7 +1,7 @@
 //! Attributes load to clients and prefixes, for `ctl top`.
 //!
-//! Nothing is recorded unless a `Top` call is running. While one is, large calls are all recorded, and small ones are
-//! sampled as their rate grows.
+//! Nothing is recorded unless a `Top` call is running. While one is, large calls are all recorded, and small
+//! ones are sampled as their rate grows.
 
 mod heaviest;
 
@@ -20,7 +20,7 @@ pub(crate) const RECORDINGS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 256;
 const LARGE_CALL_BYTES: usize = 16 * 1024;
 const LARGE_CALL_US: u64 = 500;
-/// The sampling period grows by one after this many calls, up to `PERIOD_MAX`.
+/// The sampling period increases by one for every this many calls, up to `PERIOD_MAX`.
 const CALLS_PER_PERIOD: u64 = 256;
 const PERIOD_MAX: u64 = 64;
 
@@ -34,12 +34,12 @@ pub enum Operation {
     Other,
 }
 
-/// A unary call, or messages of a stream.
+/// The traffic of one unary call, or of some messages of a stream.
 #[derive(Debug)]
 pub struct Traffic<'a> {
     pub address: Option<SocketAddr>,
     pub user: &'a str,
-    /// `None` for the responses of a stream.
+    /// The request's category. `None` for the responses of a stream.
     pub operation: Option<Operation>,
     pub key: Option<&'a [u8]>,
     pub received_bytes: usize,
@@ -72,7 +72,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Activity {
-    /// Records the traffic of `bytes` bytes that `describe` returns, if it is sampled.
+    /// Records a call of `bytes` bytes if it is sampled. `describe` is called only in that case.
     pub fn record<'a>(&self, bytes: usize, evaluation_us: u64, describe: impl FnOnce() -> Traffic<'a>) {
         if !self.is_recording.load(Ordering::Relaxed) {
             return;
@@ -83,7 +83,7 @@ impl Activity {
         } else {
             (number / CALLS_PER_PERIOD).clamp(1, PERIOD_MAX)
         };
-        // Pseudorandom, because every nth call could always be the same client's.
+        // Sample pseudorandomly, because a fixed stride could always hit the same client.
         if Random::new(number).next_u64().is_multiple_of(period) {
             let traffic = describe();
             lock(&self.recordings)
@@ -102,13 +102,13 @@ impl Activity {
         Some(Recording { activity: self, slot })
     }
 
-    /// Remembers the client of a watch stream until the result is dropped.
+    /// Associates a watch stream with its client until the returned guard is dropped.
     pub(crate) fn register_watch(self: &Arc<Self>, stream: StreamId, client: Client) -> WatchRegistration {
         lock(&self.watch_clients).insert(stream, client);
         WatchRegistration { activity: Arc::clone(self), stream }
     }
 
-    /// Empty for the streams of locks and elections.
+    /// The client of a watch stream. Empty for the internal streams of locks and elections.
     pub(crate) fn watch_client(&self, stream: StreamId) -> Client {
         lock(&self.watch_clients).get(&stream).cloned().unwrap_or_default()
     }
@@ -141,14 +141,14 @@ impl Tables {
     }
 }
 
-/// Records until it is dropped.
+/// A recording in progress. Dropping it stops the recording.
 pub(crate) struct Recording<'a> {
     activity: &'a Activity,
     slot: usize,
 }
 
 impl Recording<'_> {
-    /// Sets the total, the clients and the prefixes.
+    /// Ends the recording. Returns a response with the total, per-client and per-prefix load filled in.
     pub(crate) fn finish(self) -> TopResponse {
         let tables = lock(&self.activity.recordings).get_mut(&self.slot).map(std::mem::take);
         let Tables { request, total, clients, prefixes } = tables.expect("the slot is freed only on drop");

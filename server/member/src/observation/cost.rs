@@ -12,12 +12,12 @@ thread_local! {
     static CHARGED_US: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Charges the call that is being polled, if there is one.
+/// Adds `took` to the cost of the call that is being polled, if there is one.
 pub(crate) fn charge(took: Duration) {
     CHARGED_US.set(CHARGED_US.get().saturating_add(took.as_micros() as u64));
 }
 
-/// Runs `call`, and adds its charges to `total_us`.
+/// Runs `call`, and adds the time that it passes to `charge` to `total_us`.
 pub fn metered<F: Future>(mut call: Pin<&mut F>, total_us: &AtomicU64) -> impl Future<Output = F::Output> {
     poll_fn(move |cx| {
         CHARGED_US.set(0);

@@ -1,4 +1,5 @@
-//! The state behind `top`, `history` and `doctor`, which a member's handles share. No other request depends on it.
+//! The state behind `top`, `history` and `doctor`, which a member's handles share. No other request depends
+//! on it.
 
 use crate::clock::{BoxFuture, steady_ms};
 use crate::observation::activity::Activity;
@@ -9,9 +10,9 @@ use detcd_engine::membership::Member;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::{fmt, io};
 
-/// A member's response to a call from outside its cluster.
+/// The error message for a caller from outside the cluster.
 pub(crate) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
-/// The response to a request that only a later release supports.
+/// The error message for a request that only a later release supports.
 pub(crate) const UNKNOWN_REQUEST: &str = "unknown request";
 
 /// Describes the program that hosts the member.
@@ -27,12 +28,12 @@ pub trait Describe: Send + Sync + fmt::Debug {
     }
 }
 
-/// Addresses that would not move in a cutover.
+/// Listen addresses of etcd that a cutover would not take over.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct OtherListeners {
     pub certain: Vec<String>,
-    /// Addresses on which etcd, or another process of its user, listens for an unknown purpose.
+    /// Addresses on which etcd, or another process of the same OS user, listens for an unknown purpose.
     pub possible: Vec<String>,
 }
 
@@ -56,7 +57,8 @@ impl Diagnostics {
         self.timeline.lock().expect("no panic while it is held")
     }
 
-    /// Records an archiver's progress. It reports each cut with the next one, so two intervals may pass.
+    /// Records an archiver's progress. Its next report is due within two intervals, because it reports each
+    /// backup only when it starts the next one.
     pub(crate) fn archived(&self, age_ms: u32, interval_ms: u32) {
         self.backed_up(age_ms);
         self.timeline().archive_due_ms = Some(steady_ms() - i64::from(age_ms) + 2 * i64::from(interval_ms));

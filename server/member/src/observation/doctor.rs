@@ -62,7 +62,7 @@ async fn examine(local: &MemberHandle, member: &Member, interval_ms: u32) -> Exa
     let leader =
         report.as_ref().map_or(local.status().leader.map(|leader| leader.0), |report| Some(report.leader));
     let role = match member {
-        // The slot that a recovery reserves for a witness has no vote yet.
+        // Check for learners first: a witness slot reserved by a recovery is a learner, and cannot vote yet.
         _ if member.is_learner => "learner",
         _ if member.id.is_witness() => "witness",
         _ if leader == Some(member.id.0) => "leader",

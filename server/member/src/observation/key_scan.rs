@@ -1,5 +1,5 @@
-//! Scans of the key index for `ctl du` and `ctl history`. They run in slices on the reader threads, read no values, and
-//! take memory in proportion to the size of the response.
+//! Scans of the key index for `ctl du` and `ctl history`. They run in slices on the reader threads, read no
+//! values, and take memory in proportion to the size of the response.
 
 pub(crate) mod history;
 #[cfg(test)]
@@ -31,8 +31,8 @@ fn visit_slice(
     true
 }
 
-/// The part of `key` up to the slash at `depth` after the first `start` bytes, or all of it if it has no such slash. A
-/// leading slash does not count, so `/a/b` and `a/b` are both two levels deep.
+/// The part of `key` up to the slash at `depth` after the first `start` bytes, or all of it if it has no such
+/// slash. A leading slash does not count, so `/a/b` and `a/b` are both two levels deep.
 pub(crate) fn group_of(key: &[u8], start: usize, depth: u32) -> &[u8] {
     let start = if key[..start].ends_with(b"/") { start } else { start + 1 };
     let mut slashes = (start..key.len()).filter(|at| key[*at] == b'/');

@@ -25,7 +25,7 @@ pub struct Timekeeper {
 }
 
 impl Timekeeper {
-    /// Reads the file. An unusable one is ignored.
+    /// Loads the timeline from its file. An unusable file is ignored.
     pub async fn load(member: &MemberHandle, files: FilesAtRest) -> Timekeeper {
         let member = member.on_behalf_of(Proof::OfTheProcess).for_migration();
         let keeper = Timekeeper { member, disk: files.disk, path: files.snap.with_file_name(NAME) };
@@ -44,7 +44,7 @@ impl Timekeeper {
         Timeline::decode(&bytes, steady_ms(), unix_ms()).map_err(io::Error::other)
     }
 
-    /// Runs until it is dropped.
+    /// Records the revision and saves the timeline periodically, until the future is dropped.
     pub async fn run(&self) {
         if self.member.me.is_witness() {
             return std::future::pending().await;
@@ -65,7 +65,8 @@ impl Timekeeper {
         }
     }
 
-    /// Uses a linearizable read, because a member cannot tell from its own state that it is behind.
+    /// Records the current revision, and returns whether that succeeded. Uses a linearizable read, because
+    /// this member may be lagging.
     async fn observe(&self) -> bool {
         let (member, began_ms) = (&self.member, steady_ms());
         let is_current = member.status().is_ready
@@ -77,7 +78,8 @@ impl Timekeeper {
         is_current
     }
 
-    /// Replaces the file. It is not synced, because that would delay the WAL, and its loss does no harm.
+    /// Writes the timeline to its file. Skips the fsync, which would delay the WAL, because losing the file
+    /// is harmless.
     pub async fn save(&self) {
         let (bytes, tmp) = (
             self.member.diagnostics.timeline().encode(steady_ms(), unix_ms()),

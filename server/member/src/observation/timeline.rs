@@ -10,13 +10,14 @@ mod tests;
 
 pub(crate) use file::{BYTES_MAX, NAME};
 
-/// No observation of the last hour is dropped.
+/// Observations younger than this are never thinned out.
 const EXACT_MS: i64 = 3_600_000;
-/// Thinning older observations may leave a gap of up to its age divided by this number.
+/// Thinning may leave a gap between older observations of up to the gap's age divided by this number.
 const AGE_PER_GAP: i64 = 100;
-/// Enough for ten years. Beyond it, the oldest are dropped.
+/// The maximum number of marks, which is enough for ten years. The oldest are dropped first.
 const MARKS_MAX: usize = 8192;
-/// Observations are a second apart, and each takes a round trip.
+/// The largest gap between recent observations that counts as precise. Observations are a second apart, and
+/// each takes a round trip.
 const GAP_MS_MAX: i64 = 3000;
 
 /// Consecutive observations of one revision.
@@ -31,12 +32,12 @@ struct Mark {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Timeline {
-    /// Ascending in every field.
+    /// The observations, in ascending order of revision and time.
     marks: Vec<Mark>,
     pub(crate) backup_ms: Option<i64>,
     /// When a continuous backup should next report progress.
     pub(crate) archive_due_ms: Option<i64>,
-    /// When a trial last reported that it replays on this shadow.
+    /// When a trial migration last reported that it is replaying etcd's writes on this shadow cluster.
     pub(crate) trial_ms: Option<i64>,
 }
 
@@ -49,7 +50,8 @@ pub(crate) enum Unknown {
     Gap(i64),
 }
 
-/// Whether a gap between observations that ended this long ago is within the documented precision.
+/// Whether a gap of `gap_ms` between observations, which ended `age_ms` ago, is within the documented
+/// precision.
 pub(crate) fn is_precise(gap_ms: i64, age_ms: i64) -> bool {
     gap_ms <= if age_ms > EXACT_MS { age_ms / AGE_PER_GAP } else { GAP_MS_MAX }
 }
@@ -57,7 +59,7 @@ pub(crate) fn is_precise(gap_ms: i64, age_ms: i64) -> bool {
 impl Timeline {
     /// Records the result of a linearizable read.
     pub(crate) fn observe(&mut self, revision: i64, began_ms: i64, ended_ms: i64) {
-        // A salvage can lower the revision.
+        // Drop marks of higher revisions, because salvaging a corrupt data directory can lower the revision.
         self.marks.truncate(self.marks.partition_point(|mark| mark.revision <= revision));
         if let Some(last) = self.marks.last_mut().filter(|last| last.revision == revision) {
             last.last_ms = began_ms;

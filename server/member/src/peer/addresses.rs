@@ -1,6 +1,6 @@
-//! Peer addresses. Holds the membership that the engine last reported, and a few non-members that still need responses:
-//! a leader that joined while this member was behind, and a removed member that does not know of its removal.
-//! Non-members announce their own address when they open a frame stream.
+//! Peer addresses. Holds the membership that the engine last reported, and a few non-members that still need
+//! responses: a leader that joined while this member was behind, and a removed member that does not know of
+//! its removal. Non-members announce their own address when they open a frame stream.
 
 use super::certificates::{Certificate, Identities};
 use super::pb::{Process, Sighting, SnapshotAck, SnapshotChunk};
@@ -44,7 +44,8 @@ struct Known {
 /// The state of a member's connection to this one.
 #[derive(Debug, Default)]
 struct Incoming {
-    /// The member's incarnation in the replicated state, once this member has sent it a message with one.
+    /// The member's incarnation in the replicated state. Set when a message addressed to that incarnation is
+    /// sent.
     recorded: Option<Incarnation>,
     subscription: Option<Subscription>,
     pinged: Arc<Notify>,
@@ -52,7 +53,8 @@ struct Incoming {
     lines: LineLimit,
 }
 
-/// See `grpc::fallback`. Dropping it ends the subscriber's calls.
+/// A peer's subscription to this member's messages (see `grpc::fallback`). Dropping it ends the subscriber's
+/// calls.
 #[derive(Debug)]
 struct Subscription {
     incarnation: Incarnation,
@@ -88,14 +90,15 @@ impl Addresses {
 
     pub(crate) fn set_frame_limit(&self, id: MemberId, limit_bytes: Option<usize>) {
         let mut known = self.lock();
-        // A witness gets no values.
+        // A witness needs no limit, because it receives no values.
         match limit_bytes.filter(|_| known.others.contains_key(&id) && !id.is_witness()) {
             Some(limit_bytes) => known.frame_limits.insert(id, limit_bytes),
             None => known.frame_limits.remove(&id),
         };
     }
 
-    /// A member that could never receive a write of this size, and so would stop following the log.
+    /// Returns a member whose release cannot receive a write of this size, and which would therefore stop
+    /// replicating.
     pub(crate) fn too_old_for(&self, write_bytes: u64) -> Option<MemberId> {
         let frame_bytes = write_bytes + WRITE_HEADERS_BYTES;
         self.lock()
@@ -139,7 +142,8 @@ impl Addresses {
         is_accepted
     }
 
-    /// Adds snapshots to the member's subscription. Returns `false` if that incarnation has none.
+    /// Adds a snapshot queue to the member's subscription. Returns `false` if that incarnation is not
+    /// subscribed.
     pub(super) fn subscribe_to_chunks(
         &self,
         id: MemberId,
@@ -151,7 +155,8 @@ impl Addresses {
         subscription.map(|open| open.chunks = Some(chunks)).is_some()
     }
 
-    /// Notes the incarnation that the cluster has recorded for a member, and ends the subscription of any other.
+    /// Stores the incarnation that the cluster has recorded for a member, and ends any other incarnation's
+    /// subscription.
     pub(super) fn record(&self, id: MemberId, incarnation: Incarnation) {
         if let Some(incoming) = self.lock().incoming(id) {
             incoming.recorded = Some(incarnation);
@@ -167,7 +172,8 @@ impl Addresses {
         self.lock().subscription(id)?.chunks.clone()
     }
 
-    /// Records a ping from a member. Returns what this member's own pings have found at that member's URLs.
+    /// Records a ping from a member. Returns the result of this member's own pings to that member's
+    /// registered URLs.
     pub(super) fn pinged_by(&self, id: MemberId) -> Option<Sighting> {
         let mut known = self.lock();
         let incoming = known.incoming(id)?;
@@ -197,7 +203,7 @@ impl Addresses {
         pinged.unwrap_or_default().notified().await;
     }
 
-    /// Rate-limits the lines about each member's connections.
+    /// Rate-limits the log lines about each member's connections.
     pub(super) fn may_log(&self, id: MemberId, now: Time) -> bool {
         self.lock().incoming(id).is_some_and(|incoming| incoming.lines.due(now).is_some())
     }
@@ -228,7 +234,7 @@ impl Addresses {
 }
 
 impl Known {
-    /// `None` unless `id` is another member.
+    /// The state of the incoming connection from `id`. `None` unless `id` is another member.
     fn incoming(&mut self, id: MemberId) -> Option<&mut Incoming> {
         self.others.contains_key(&id).then(|| self.incoming.entry(id).or_default())
     }

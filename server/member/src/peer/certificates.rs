@@ -1,9 +1,9 @@
-//! Prevents the witness's certificate from being used as a data member's. Incarnations cannot prevent that,
-//! because the witness learns all of them.
+//! Prevents the witness from using its certificate to impersonate a data member. Incarnation checks cannot
+//! prevent that, because the witness learns all incarnations.
 //!
-//! A certificate with [`WITNESS_NAME`] is a witness's, regardless of the membership. So is one that has the
-//! current witness's name or peer host and no data member's. Members may share a certificate, so any other is
-//! unrestricted.
+//! A certificate belongs to a witness if it contains [`WITNESS_NAME`], regardless of the membership, or if it
+//! contains the current witness's name or peer host and no data member's. All other certificates are
+//! unrestricted, because members may share one.
 
 use crate::url::Url;
 use detcd_engine::ids::MemberId;
@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tonic::{Request, Status};
 
-/// The metadata key for the name in a connection's verified certificate. The frontend sets it, and discards a caller's own value.
+/// The metadata key for the name in a connection's verified certificate. The frontend sets it, and discards a
+/// caller's own value.
 pub const CERTIFICATE_NAME: &str = "x-detcd-certificate-name";
 /// The SAN that marks a witness's certificate. RFC 2606 reserves the domain, so no host has this name.
 pub const WITNESS_NAME: &str = "witness.detcd.invalid";
@@ -41,7 +42,7 @@ impl Certificate {
     }
 }
 
-/// The names and hosts that belong to only one kind of member.
+/// The member names and peer hosts that are unique to the witness or to the data members.
 #[derive(Clone, Debug, Default)]
 pub struct Identities {
     witness: BTreeSet<String>,
@@ -60,7 +61,7 @@ impl Identities {
         Identities { witness: &witness - &data, data: &data - &witness }
     }
 
-    /// Whether the certificate may be used under this member ID.
+    /// Checks that the certificate may be used with the claimed member ID.
     pub(super) fn check(&self, certificate: &Certificate, claimed: MemberId) -> Result<(), Status> {
         let is_marked = certificate.0.iter().any(|name| name == WITNESS_NAME);
         if !claimed.is_witness()

@@ -4,8 +4,8 @@
 //! leader. The process that responds at the registered peer URLs is the member. Any other one exits, and its
 //! directory cannot be started again.
 //!
-//! No clock is involved. A process is a duplicate if another one answers a ping that was sent during its
-//! lifetime, either by itself or by a peer.
+//! No clock is involved. A process is a duplicate if another process with its identity responds to a ping
+//! that it or a peer sent during its lifetime.
 
 use super::pb::Process;
 use detcd_engine::ids::Incarnation;
@@ -20,14 +20,16 @@ pub(crate) struct Identity {
     is_duplicate: Notify,
 }
 
-/// Pings are unauthenticated, so a response proves the incarnation without revealing it.
+/// Builds the process identifier for ping responses. It contains a hash of the incarnation rather than the
+/// incarnation itself, because pings are unauthenticated.
 fn sign(incarnation: Incarnation, boot: u32, nonce: u64) -> Process {
     let digest = Sha256::digest([incarnation.0, boot.into(), nonce].map(u64::to_le_bytes).concat());
     Process { nonce, boot, proof: u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes")) }
 }
 
 impl Identity {
-    /// `seed` must differ between processes. It is the incarnation after a first start, so only its hash is used.
+    /// `seed` must differ between processes. Only its hash is exposed, because on a first start the seed is
+    /// also the incarnation.
     pub(crate) fn new(incarnation: Incarnation, boot: u32, seed: u64) -> Identity {
         let process = sign(incarnation, boot, sign(incarnation, boot, seed).proof);
         Identity { incarnation, process, is_duplicate: Notify::new() }
@@ -43,8 +45,8 @@ impl Identity {
         is_duplicate
     }
 
-    /// Whether `earlier` has this identity but cannot be this process's predecessor, because its start is not
-    /// included in this directory's boot count.
+    /// Whether `earlier` has this identity but cannot be a previous run from this data directory, because its
+    /// boot count is not lower than this process's.
     pub(super) fn has_branched_from(&self, earlier: Process) -> bool {
         self.shares_identity_with(earlier) && earlier.boot >= self.process.boot
     }

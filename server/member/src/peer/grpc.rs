@@ -1,4 +1,5 @@
-//! The gRPC peer transport. Each peer gets three connections: for the log, for control messages and for snapshot chunks.
+//! The gRPC peer transport. Each peer gets three connections: for the log, for control messages and for
+//! snapshot chunks.
 
 mod control;
 mod fallback;
@@ -58,7 +59,8 @@ use tonic::{Request, Response, Status, Streaming};
 const QUEUE_MESSAGES: usize = 4096;
 /// The capacity of the send queue to a non-member.
 const NON_MEMBER_QUEUE_MESSAGES: usize = 64;
-/// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
+/// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from
+/// `--election-timeout`.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest message of a peer call. A larger frame is sent in parts.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -86,8 +88,8 @@ pub trait Dial: Send + Sync + fmt::Debug {
         let dialing = self.try_dial(url);
         Box::pin(async move { dialing.await.map_err(io::Error::other) })
     }
-    /// A dialer that rejects a witness's certificate, which is valid for a data member's URL if they share a host.
-    /// `None` if this one sees no certificates.
+    /// Returns a dialer for data members. It rejects a witness's certificate, which would otherwise be valid
+    /// for a data member on the same host. `None` if this dialer does not use certificates.
     #[doc(hidden)]
     fn for_data_members(&self) -> Option<Arc<dyn Dial>> {
         None
@@ -155,7 +157,7 @@ pub struct GrpcTransport {
     peers: Mutex<Peers>,
     configured: Vec<Member>,
     starting: StartingService,
-    /// The runtime of `attach`, so that connections do not run on the main loop's thread.
+    /// The runtime on which `attach` was called. Connections run there, not on the main loop's thread.
     runtime: OnceLock<Handle>,
 }
 
@@ -310,8 +312,8 @@ impl Transport for GrpcTransport {
         match others.get_mut(&message.to) {
             Some(peer) => {
                 if let (Some(inbox), Some(incarnation)) = (&inbox, message.to_incarnation)
-                    // A claim is addressed to whichever incarnation sent a message, which need not be the
-                    // recorded one.
+                    // Skip history claims: they are addressed to whichever incarnation sent a message, which
+                    // need not be the recorded one.
                     && !message.body.is_claim()
                     && peer.recorded.replace(incarnation) != Some(incarnation)
                 {
@@ -358,8 +360,8 @@ impl Transport for GrpcTransport {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        // An applicant is not a member, so it has no link. The doctor dials to test whether new connections
-        // work.
+        // Open a new connection for a joining node, which is not a member yet and so has no link, and for
+        // `doctor`, which tests whether new connections work.
         let dials = matches!(request.wanted, Some(Wanted::ApplicantNonce(_) | Wanted::ReportIntervalMs(_)));
         match self.peers().others.get(&from.id).filter(|_| !dials) {
             Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),

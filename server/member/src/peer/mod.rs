@@ -1,5 +1,6 @@
-//! Peer messaging. Sending never blocks: a message is dropped if its queue is full, and Raft retransmits. A message is
-//! accepted only if `detcd_engine::frame` decodes it. Snapshots are transferred separately; see `snapshot`.
+//! Peer messaging. Sending never blocks: a message is dropped if its queue is full, and Raft retransmits. A
+//! message is accepted only if `detcd_engine::frame` decodes it. Snapshots are transferred separately; see
+//! `snapshot`.
 
 mod addresses;
 pub(crate) mod certificates;
@@ -38,9 +39,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// The limit on the bytes of messages from all peers that are queued for the main loop. A peer that sends at
-/// full speed has 4 MiB of appends in flight. Messages that do not fit are dropped, as when the queue is
-/// full.
+/// The limit on the bytes of messages from all peers that are queued for the main loop. It exceeds the
+/// leader's send window, which allows 8 to 32 MiB of appends in flight. Messages that do not fit are dropped,
+/// as when the queue is full.
 pub(crate) const WAITING_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 /// The limit on the bytes of queued snapshot chunks. A leader sends one chunk at a time, of 256 KiB or,
 /// for a large value, up to 4 MiB.
@@ -72,15 +73,16 @@ pub trait Transport: Send + Sync + fmt::Debug {
         let sending = self.send_chunk(to, chunk);
         Box::pin(async move { sending.await.ok_or_else(|| "the peer is unreachable".to_owned()) })
     }
-    /// Requests data for a repair, also before `attach`. The error's kind is `Unsupported` for an older release.
+    /// Requests data for a repair. May be called before `attach`. The error's kind is `Unsupported` if the
+    /// peer runs an older release.
     #[doc(hidden)]
     fn fetch(&self, _from: &Member, _request: FetchRequest) -> Fetched {
         stream::iter([Err(io::ErrorKind::Unsupported.into())]).boxed()
     }
-    /// Serves peers' `fetch` calls from this donor until `attach`.
+    /// Serves peers' `fetch` calls with the given `Donor` until `attach` is called.
     #[doc(hidden)]
     fn offer(&self, _donor: Weak<dyn Donor>) {}
-    /// The peers to ask when no manifest is readable. An ID is 0 if only the URLs are known.
+    /// The peers to contact when no manifest is readable. An ID is 0 if only the URLs are known.
     #[doc(hidden)]
     fn configured_peers(&self) -> Vec<Member> {
         Vec::new()
@@ -93,11 +95,11 @@ pub trait Transport: Send + Sync + fmt::Debug {
 #[doc(hidden)]
 pub type Fetched = BoxStream<'static, io::Result<FetchResponse>>;
 
-/// Answers other members' requests for data.
+/// Serves other members' requests for data.
 #[doc(hidden)]
 pub trait Donor: Send + Sync + fmt::Debug {
     fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched;
-    /// The members, for a donor that serves data before there is an inbox.
+    /// The identities against which callers' certificates are checked before the inbox exists.
     fn identities(&self) -> Identities {
         Identities::default()
     }
@@ -162,9 +164,9 @@ impl PeerInbox {
         self.addresses.check_certificate(certificate, claimed).inspect_err(log)
     }
 
-    /// Rejects oversized frames, because decoding takes several times a frame's length in memory. The
-    /// sender's `--max-request-bytes` may be larger than this member's, but then it must know this member's
-    /// incarnation, which only members do.
+    /// Rejects oversized frames, because decoding takes several times a frame's length in memory. A sender
+    /// with a larger `--max-request-bytes` may exceed the limit if it presents this member's incarnation,
+    /// which only members know.
     fn check_frame_length(&self, start: &Bytes, length: usize) -> Result<(), tonic::Status> {
         let bytes_max = self.request_bytes_max.saturating_add(FRAME_OVERHEAD_BYTES);
         if length <= bytes_max || frame::recipient_incarnation(start) == Some(self.incarnation) {
@@ -178,7 +180,8 @@ impl PeerInbox {
         Err(tonic::Status::resource_exhausted(reason))
     }
 
-    /// Returns the sender. `urls` are those that it announced, if any.
+    /// Queues a message for the main loop and returns its sender. `urls` are the sender's announced URLs, if
+    /// any.
     fn enqueue(&self, message: PeerMessage, length: usize, urls: Vec<String>) -> MemberId {
         let from = message.from;
         if !urls.is_empty() {
@@ -217,8 +220,9 @@ impl PeerInbox {
         drop(self.messages.try_send(Delivered::Gone(member)));
     }
 
-    /// For a transport without pings: `registered` has responded at this member's peer URLs. Returns whether this process is
-    /// its duplicate, which then exits.
+    /// Duplicate detection for a transport without pings. `registered` is the process that responded at this
+    /// member's peer URLs. Returns whether this process is a duplicate of it, in which case this process
+    /// exits.
     #[doc(hidden)]
     pub fn yields_to(&self, registered: &PeerInbox) -> bool {
         self.identity.yields_to(Some(registered.identity.process))
@@ -251,7 +255,7 @@ impl PeerInbox {
         acknowledged.await.unwrap_or(refusal)
     }
 
-    /// Answers a peer's `Transport::fetch`.
+    /// Serves a peer's `Transport::fetch`.
     #[doc(hidden)]
     pub fn serve_fetch(&self, request: FetchRequest) -> Fetched {
         match self.donor.upgrade() {
@@ -265,8 +269,8 @@ impl PeerInbox {
         ask(&self.queries, Query::Inspection).await.ok()
     }
 
-    /// Container entrypoints take this line as proof of membership, so log it only for a peer that treats
-    /// this process as a member.
+    /// Logs that a peer connection is established. Container entrypoints infer membership from this line, so
+    /// call this only for a peer that treats this process as a member.
     fn log_established(&self, peer: MemberId) {
         if self.addresses.may_log(peer, self.clock.now()) {
             tracing::info!(local_member_id = %self.me, remote_peer_id = %peer, "established TCP streaming connection with remote peer");

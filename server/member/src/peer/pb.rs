@@ -13,7 +13,7 @@ pub use generated::{
     control_client, control_server, fallback_client, fallback_server, peer_client, peer_server,
 };
 
-// Later additions are internal.
+// The remaining generated items are not part of the stable API.
 #[doc(hidden)]
 pub use generated::*;
 

@@ -1,4 +1,4 @@
-//! Chooses among addresses, URLs or endpoints, of which some may never respond.
+//! Races connection attempts to several addresses, URLs or endpoints, some of which may never respond.
 
 use crate::clock::Clock;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -8,8 +8,8 @@ use std::future::Future;
 /// The connection attempt delay of RFC 8305 (Happy Eyeballs).
 const HEAD_START_MS: u64 = 250;
 
-/// Returns the first success and cancels the other attempts. They start in order, each after a failure or after the head
-/// start of the previous one. Each attempt must have its own timeout.
+/// Returns the first success and cancels the other attempts. Attempts start in order, each after a failure or
+/// `HEAD_START_MS` after the previous one. Each attempt must have its own timeout.
 ///
 /// # Errors
 /// All attempts failed. The errors are in the order of the attempts.

@@ -1,6 +1,7 @@
-//! Sends a snapshot, in chunks, to a member that is behind the retained log. The receiver acknowledges each chunk with
-//! its current offset, which is 0 after a restart. A chunk is retried if no response arrives. Snapshot encoding is
-//! deterministic, so the sender can re-encode from a view that it still holds and keeps no copy of what it sent.
+//! Sends a snapshot, in chunks, to a member that is behind the retained log. The receiver acknowledges each
+//! chunk with its current offset, which is 0 after a restart. A chunk is retried if no response arrives.
+//! Snapshot encoding is deterministic, so the sender can re-encode from a view that it still holds and keeps
+//! no copy of what it sent.
 //!
 //! A transfer starts by asking which values the receiver has from interrupted transfers, and omits those.
 
@@ -24,7 +25,8 @@ use std::sync::Arc;
 
 /// The timeout for a chunk's acknowledgement. Longer than any fsync of so little data.
 const ACK_TIMEOUT_MS: u64 = 5000;
-/// A large value is sent in several chunks, each of which fits a peer message and its timeout.
+/// The maximum chunk size. A large value is split so that each chunk fits in a peer message and arrives
+/// within the timeout.
 const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The delay between attempts.
 const RETRY_MS: u64 = 200;
@@ -128,9 +130,9 @@ struct Chunks {
     offset: u64,
     current: Option<Bytes>,
     next: Option<Bytes>,
-    /// The piece after `next`, which is encoded while `current` is in flight.
+    /// The chunk after `next`, which is encoded while `current` is in flight.
     ahead: Option<Bytes>,
-    /// The remainder of the writer's last piece, after `ahead`.
+    /// The rest of the writer's last output, after `ahead`.
     remainder: Bytes,
 }
 

@@ -1,7 +1,7 @@
-//! Limits the number of incoming frame streams, because each can buffer an incomplete frame of 64 MiB. Each sender
-//! keeps only its newest stream, since an older one has broken unnoticed. A few more streams are allowed whose sender
-//! no frame has identified yet. A new stream evicts the oldest instead of being rejected, so an unknown peer that opens
-//! many streams cannot lock members out.
+//! Limits the number of incoming frame streams, because each can buffer an incomplete frame of 64 MiB. Only
+//! each sender's newest stream is kept, since an older one must have broken without being detected. A few
+//! extra streams are allowed for senders that are not identified yet. A new stream evicts the oldest instead
+//! of being rejected, so an unknown peer that opens many streams cannot lock members out.
 
 use super::Addresses;
 use detcd_engine::ids::MemberId;
@@ -23,7 +23,7 @@ pub(super) struct Streams {
 #[derive(Debug, Default)]
 struct Open {
     last: u64,
-    /// By age, oldest first.
+    /// The streams, oldest first.
     streams: BTreeMap<u64, Stream>,
 }
 
@@ -97,7 +97,7 @@ impl StreamSlot {
 
     /// Completes when the stream is evicted by newer ones.
     pub(super) async fn ended(&mut self) {
-        // Nothing is ever sent.
+        // Nothing is sent on this channel, so the wait ends only when the sender is dropped.
         let _ = (&mut self.end).await;
     }
 }

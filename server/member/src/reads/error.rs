@@ -8,13 +8,13 @@ use detcd_engine::request::RequestError;
 use futures_util::stream::BoxStream;
 use tonic::Status;
 
-/// A `RequestError`, or an error that this released type cannot express.
+/// A `RequestError`, or an error that cannot be added to that enum because it is in the stable API.
 #[derive(Clone, Debug)]
 pub(crate) enum ReadError {
     Request(RequestError),
     /// No member can supply this value.
     Lost(Unreadable),
-    /// The gate rejects the request in this phase.
+    /// The migration's write gate rejects the request in this phase.
     Gate(Phase),
 }
 
@@ -49,7 +49,8 @@ impl From<ReadError> for Status {
     }
 }
 
-/// Ends a stream that holds versions with an error if its client stops reading for too long.
+/// Wraps a stream that pins versions in memory, so that it ends with an error if its client stops reading for
+/// too long.
 pub(crate) fn revocable<T: Send + 'static>(
     store: &ValueStore,
     stream: BoxStream<'static, Result<T, Status>>,

@@ -18,10 +18,11 @@ use std::sync::Arc;
 
 /// A Range response that is encoded as the client reads it.
 pub(crate) trait RangeEncoding: Send + 'static {
-    /// For a range that is small, or whose keys must all be found before the first can be sent.
+    /// Builds the response for a range that is small, or whose keys must all be found before the first can be
+    /// sent.
     fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self;
 
-    /// For a range whose keys are found as they are sent. It runs on a reader thread.
+    /// Builds the response for a range whose keys are scanned as they are sent. Called on a reader thread.
     fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self;
 }
 
@@ -44,7 +45,8 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl Evaluator<'_> {
-    /// Evaluates a small read, and loads the values of a small reply if that takes no I/O. `None` for a large read.
+    /// Evaluates a small read, and loads the values of a small reply if that takes no I/O. `None` for a large
+    /// read.
     pub(crate) fn small_reply(self, read: &Read) -> Option<Result<MaybeLoaded<Reply>, RequestError>> {
         let reply = self.evaluate_small(read)?;
         Some(reply.map(|reply| MaybeLoaded::of_reply(reply, self.store, read.view.values())))
@@ -57,7 +59,7 @@ impl Evaluator<'_> {
         Ok(MaybeLoaded::deferred(reply.map_err(|error| source.reported(error))?, source))
     }
 
-    /// Evaluates a large Txn, whose ranges in key order are found as they are sent.
+    /// Evaluates a large Txn. Ranges that are sorted by key are scanned lazily, as they are sent.
     pub(crate) async fn txn(self, read: Box<Read>, headers: Headers) -> Result<StreamedResponse, ReadError> {
         let (mut source, header) = (self.source(&read), headers.at(read.view.revision(), read.term));
         let list =
@@ -72,7 +74,8 @@ impl Evaluator<'_> {
         Source::new(self.store, read.view.values()).after_write(matches!(read.query, ReadQuery::Rest(_)))
     }
 
-    /// Evaluates a Range whose response is streamed. Its records are loaded from the returned source as they are sent.
+    /// Evaluates a Range whose response is streamed. Its records are loaded from the returned source as they
+    /// are sent.
     pub(crate) async fn range<T: RangeEncoding>(
         self,
         read: Box<Read>,
@@ -117,8 +120,9 @@ impl Evaluator<'_> {
         Some(response.map(|response| Reply { revision: view.revision(), term: *term, response }))
     }
 
-    /// Reserves memory, provides the values that the read compares or sorts, and then runs `evaluate` on a reader thread.
-    /// `source` keeps the memory of the records. With `scans`, `evaluate` finds none for a range in key order.
+    /// Reserves memory, loads the values that the read compares or sorts, and then runs `evaluate` on a
+    /// reader thread. `source` keeps the reservation for the resulting records. `scans` means that `evaluate`
+    /// scans ranges in key order lazily, so they need no reservation.
     async fn evaluate_large<T: Send + 'static>(
         self,
         mut read: Box<Read>,
@@ -133,7 +137,8 @@ impl Evaluator<'_> {
             (missing, read) = run_on(self.readers, move || (read.missing_values(), read)).await?;
             let Some(missing) = missing else { break };
             provided_bytes += missing.size_bytes() as u64;
-            // Two reads that kept their first reservations while they waited for more could deadlock.
+            // Release before reserving more. Two reads that each held a reservation while waiting could
+            // deadlock.
             drop(memory);
             memory = source.reserve(listing.peak_bytes, provided_bytes).await?;
             read.view.provide(source.provide(missing).await?);

@@ -20,12 +20,12 @@ pub(super) fn records(event: &Event) -> impl Iterator<Item = &RecordRef> {
     std::iter::once(&event.record).chain(&event.prev)
 }
 
-/// Hands out the records of events to be loaded, and encodes them in the same order.
+/// Yields the records of watch events for loading, and encodes them in the same order.
 #[derive(Clone, Debug)]
 pub(super) struct EventCursor {
     batch: Arc<EventBatch>,
     remaining: Range<usize>,
-    /// The event that `encode` is at, and whether its previous version is next.
+    /// The index of the event being encoded, and whether its `prev_kv` is the next record.
     encoding: usize,
     is_at_prev: bool,
 }
@@ -41,7 +41,8 @@ impl EventCursor {
         Some(events.flat_map(records).cloned().collect::<Vec<_>>()).filter(|records| !records.is_empty())
     }
 
-    /// Appends the next record, which is loaded, with the start of its event if it is the first.
+    /// Appends the next record, which must be loaded. The first record of an event is preceded by the event's
+    /// header.
     pub(super) fn encode(&mut self, record: RecordRef, piece: &mut BytesMut) {
         let event = &self.batch.events[self.encoding];
         if !self.is_at_prev {

@@ -14,10 +14,11 @@ use futures_util::future::{BoxFuture, Shared};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Encoding more events than this would delay the main loop, or a client thread, by milliseconds.
+/// The maximum number of events encoded at once. More would delay the main loop or a client thread by
+/// milliseconds.
 const ENCODED_EVENTS_MAX: usize = 4096;
-/// The limit on the memory that streams pool for a shared batch, because one stalled stream retains the whole
-/// batch.
+/// The limit on the combined memory allowance of the streams that share a batch, because one stalled stream
+/// retains the whole batch.
 const SHARED_BYTES_MAX: usize = 64 * 1024;
 
 /// The events of one response.
@@ -63,7 +64,8 @@ pub(crate) fn event_count(response: &WatchResponse<QueuedEvents>) -> usize {
     }
 }
 
-/// Part of a batch that is too large to be held encoded. Each stream loads and encodes it as its client reads.
+/// Part of a batch that is too large to be held encoded. Each stream loads and encodes it as its client
+/// reads.
 #[derive(Clone, Debug)]
 pub(crate) struct LargeEvents {
     batch: Arc<EventBatch>,
@@ -75,7 +77,8 @@ pub(crate) struct LargeEvents {
 }
 
 impl LargeEvents {
-    /// `share_bytes` is the memory of one watch stream, whose queue holds a few batches. `users` responses share this one.
+    /// Whether a batch is too large to be held encoded. `share_bytes` is the memory allowance of one watch
+    /// stream, whose queue holds a few batches. `users` is the number of responses that share this batch.
     pub(crate) fn is_large(batch: &EventBatch, share_bytes: usize, users: usize) -> bool {
         let size_bytes = || batch.events.iter().flat_map(records).map(RecordRef::size_bytes).sum::<u64>();
         let shared_bytes = share_bytes.max(share_bytes.saturating_mul(users).min(SHARED_BYTES_MAX));

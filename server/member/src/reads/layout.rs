@@ -41,11 +41,11 @@ pub(super) enum Part {
     LeaseKeys(std::vec::IntoIter<Bytes>),
 }
 
-/// The elements of one field.
+/// The records of one repeated field.
 #[derive(Clone, Debug)]
 pub(super) struct RecordField {
     pub(super) records: Records,
-    /// Unused for events.
+    /// The protobuf field number. Unused for events.
     pub(super) number: u32,
     pub(super) keys_only: bool,
     pub(super) bytes_left: usize,
@@ -118,7 +118,7 @@ impl Layout {
         Layout::default().fields(&response).with(keys_bytes, Part::LeaseKeys(keys.into_iter()))
     }
 
-    /// `head` has no events.
+    /// The layout of a watch response. `head` holds all fields except the events.
     pub(super) fn of_events(head: &pb::WatchResponse, events: EventCursor, events_bytes: usize) -> Layout {
         let records = Records::of_rest(Rest::Events(events));
         let events = RecordField { records, number: 0, keys_only: false, bytes_left: events_bytes };
@@ -152,7 +152,8 @@ impl Layout {
     }
 }
 
-/// Measures the scans of one response. It keeps the records of those that are small, which are then found only once.
+/// Computes the encoded sizes of one response's scans. Keeps the records of small scans, so that they are not
+/// scanned twice.
 pub(super) struct Scans {
     held: Arc<HeldView>,
     room_bytes: usize,
@@ -160,7 +161,8 @@ pub(super) struct Scans {
 }
 
 impl Scans {
-    /// A record of a short key takes several times its encoded size.
+    /// The maximum number of records kept. A byte limit is not enough, because a record with a short key
+    /// takes several times its encoded size in memory.
     const KEPT_RECORDS_MAX: usize = 4096;
 
     pub(super) fn new(held: HeldView) -> Scans {

@@ -1,7 +1,8 @@
 //! Loads the values that are sent to clients.
 //!
-//! A reply or an event batch from the engine becomes a [`MaybeLoaded`], and the only way to get it back is with all the
-//! values that it sends. A streamed response keeps a [`Source`] instead, and loads one window at a time.
+//! A reply or an event batch from the engine becomes a [`MaybeLoaded`], and the only way to get it back is
+//! with all the values that it sends. A streamed response keeps a [`Source`] instead, and loads one window at
+//! a time.
 
 use super::error::ReadError;
 use super::size::is_small;
@@ -16,11 +17,12 @@ use detcd_engine::watch::EventBatch;
 use detcd_engine::{probe, tunable};
 use std::sync::Arc;
 
-/// Bounds the time that one window takes on a client's thread, if the values are small.
+/// The maximum number of records in one window. Bounds the time on a client's thread when values are small.
 const WINDOW_RECORDS_MAX: usize = 4096;
-/// Larger responses bypass the cache, which they would flush.
+/// The largest response whose values are cached. Larger ones would flush the cache.
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// A value is read, verified and encoded in three copies, and the allocator keeps freed ones for a while.
+/// The memory reserved to load a value, as a multiple of its size. Reading, verifying and encoding make three
+/// copies, and the allocator retains freed ones for a while.
 const LOAD_COPIES: u64 = 8;
 /// Smaller amounts need no reservation, so that small reads do not queue behind large ones.
 const RESERVED_BYTES_MIN: u64 = 64 * 1024;
@@ -28,7 +30,7 @@ const RESERVED_BYTES_MIN: u64 = 64 * 1024;
 /// Memory that a response holds until this is dropped.
 pub(super) type Held = Arc<Reservation>;
 
-/// Why values are loaded. It decides the memory limit and whether they are cached.
+/// The reason for loading values, which determines the memory limit and whether they are cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     /// A response that is held in memory as a whole. For a read, the limit is `ValueStore::read_bytes_max`.
@@ -88,7 +90,7 @@ pub(crate) struct Source {
     /// Whether the request has been applied. If so, it can no longer be rejected, so there is no limit, and
     /// no error may imply that it failed. The values are not cached, because most are obsolete.
     is_after_write: bool,
-    /// Covers records that were found ahead of being sent.
+    /// The reservation for records that were found before being sent.
     reservation: Option<Held>,
 }
 
@@ -144,12 +146,12 @@ impl Source {
         self.store.memory.try_hold(size_bytes as u64).map(Arc::new)
     }
 
-    /// Waits for the memory to load a value that is dropped at once.
+    /// Reserves the memory to load a value that is dropped immediately afterwards.
     pub(super) async fn reserve_for_load(&self, stub: &RecordRef) -> Option<Reservation> {
         self.take(Use::Loads, LOAD_COPIES * stub.size_bytes()).await
     }
 
-    /// Waits until a read may hold these records, and the values that it compares or sorts.
+    /// Reserves the memory for a read's records, and for the values that it compares or sorts.
     pub(super) async fn reserve(
         &self,
         record_bytes: u64,
@@ -160,7 +162,7 @@ impl Source {
         Ok(reservation.inspect(|_| self.store.resize_cache()))
     }
 
-    /// Keeps this much of a reservation until the response has been sent.
+    /// Shrinks a reservation to `size_bytes`, and keeps it until the response has been sent.
     pub(super) fn keep(&mut self, reservation: Option<Reservation>, size_bytes: u64) {
         self.reservation = reservation.filter(|_| self.is_counted(size_bytes)).map(|mut reservation| {
             reservation.shrink_to(size_bytes);
@@ -273,7 +275,7 @@ impl<T: Records> MaybeLoaded<T> {
         }
     }
 
-    /// Leaves all the work to `load`.
+    /// Wraps an item without loading any values; `load` does that later.
     pub(crate) fn deferred(item: T, source: Source) -> MaybeLoaded<T> {
         MaybeLoaded::Unloaded(Box::new(Unloaded { item, source }))
     }

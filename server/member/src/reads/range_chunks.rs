@@ -21,7 +21,7 @@ pub struct RangeChunks {
     /// The first record of the next chunk.
     ahead: Option<RecordRef>,
     keys_only: bool,
-    /// `None` for a scan, where it is known only at the end.
+    /// The response's `more` field. `None` for a scan, where it is known only at the end.
     more: Option<bool>,
     count: u64,
     is_finished: bool,
@@ -38,7 +38,7 @@ impl RangeEncoding for RangeChunks {
 }
 
 impl RangeChunks {
-    /// A chunk ends with the record that brings it to this size.
+    /// The target chunk size. A chunk ends with the first record that reaches it.
     pub const CHUNK_BYTES: usize = 256 * 1024;
 
     /// Chunks a response whose keys have already been found.

@@ -76,7 +76,7 @@ fn merged(mut chunks: RangeChunks) -> (pb::RangeResponse, usize) {
     (merged, count)
 }
 
-/// Concatenates the pieces of a response.
+/// Concatenates the encoded chunks of a response.
 fn joined(mut answer: RangeAnswer) -> BytesMut {
     let (mut joined, length) = (BytesMut::new(), answer.encoded_len());
     let mut before = 0;

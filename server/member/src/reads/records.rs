@@ -9,7 +9,7 @@ use prost::Message;
 use prost::encoding::encoded_len_varint;
 use std::sync::Arc;
 
-/// The maximum number of keys scanned for one piece, which takes under a tenth of a millisecond.
+/// The maximum number of keys scanned for one chunk, which takes under a tenth of a millisecond.
 pub(super) fn piece_keys() -> usize {
     tunable!(RangePieceKeys, 500)
 }
@@ -21,7 +21,7 @@ pub(super) struct Records {
     pub(super) rest: Rest,
 }
 
-/// Where more records come from.
+/// The source of the remaining records.
 #[derive(Clone, Debug)]
 pub(super) enum Rest {
     None,

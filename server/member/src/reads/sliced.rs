@@ -1,7 +1,8 @@
 //! Sends a large value without keeping it in memory.
 //!
-//! A response cannot wait for memory that other responses hold, because their clients may never read. If there is none,
-//! it loads its value again for each slice. That costs CPU time, because only a whole value can be verified.
+//! A response cannot wait for memory that other responses hold, because their clients may never read. If no
+//! memory is free, the value is reloaded for each slice. That costs CPU time, because only a whole value can
+//! be verified.
 
 use super::error::ReadError;
 use super::load::{Held, Purpose, Source};
@@ -22,7 +23,8 @@ pub(super) struct Sliced {
 }
 
 impl Sliced {
-    /// Takes a piece that ends with the record, and returns the bytes before the value.
+    /// Splits an encoded chunk that ends with the record. Returns the bytes before the value, and the unsent
+    /// rest.
     pub(super) fn split(piece: &BytesMut, stub: RecordRef) -> (Bytes, Sliced) {
         probe!("value_sent_in_slices");
         let (front, tail) = piece.split_at(piece.len() - KeyValue::bytes_after_value(&stub));

@@ -1,11 +1,13 @@
-//! Encodes a large response in pieces.
+//! Encodes a large response in chunks.
 //!
-//! A gRPC message starts with its length, so a large response takes two passes. The first computes the length from the
-//! stubs. The second loads and encodes one piece at a time, as fast as the client reads. Between pieces, memory holds one
-//! window of values, and either the stubs or, for a Range in key order, only a view and a cursor.
+//! A gRPC message starts with its length, so a large response takes two passes. The first computes the length
+//! from the stubs. The second loads and encodes one chunk at a time, as fast as the client reads. Between
+//! chunks, memory holds one window of values, and either the stubs or, for a Range in key order, only a view
+//! and a cursor.
 //!
-//! Pieces are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
-//! two results, so a piece ends after a bounded number of scanned keys, whether they match or not.
+//! Chunks are encoded on the client's thread, which other clients share. Many deleted or filtered keys can
+//! lie between two results, so a chunk ends after a bounded number of scanned keys, whether they match or
+//! not.
 
 use super::error::{ReadError, revocable};
 use super::events::LargeEvents;
@@ -67,15 +69,15 @@ pub struct StreamedResponse {
     encoded_bytes: usize,
     /// `None` if all records are loaded.
     source: Option<Box<(Source, OpenStream)>>,
-    /// The reservation for all records if they are loaded, and otherwise for a large value in the last piece.
+    /// The reservation for all records if they are loaded, and otherwise for a large value in the last chunk.
     held: Option<Held>,
     sliced: Option<Box<Sliced>>,
 }
 
 impl StreamedResponse {
-    /// A piece ends with the record that brings it to this size.
+    /// The target chunk size. A chunk ends with the first record that reaches it.
     pub const PIECE_BYTES: usize = 64 * 1024;
-    /// A response up to this size is found once, and loaded before it is sent.
+    /// A response up to this size is scanned only once, and loaded before it is sent.
     pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
 
     fn new(layout: Layout) -> StreamedResponse {
@@ -115,7 +117,7 @@ impl StreamedResponse {
         })
     }
 
-    /// The keys share their memory with the lease.
+    /// The response to a `LeaseTimeToLive`. The keys share their memory with the lease.
     pub(crate) fn of_lease(response: pb::LeaseTimeToLiveResponse) -> StreamedResponse {
         StreamedResponse::new(Layout::of_lease(response))
     }
@@ -129,12 +131,12 @@ impl StreamedResponse {
         Ok(response)
     }
 
-    /// The total length of all pieces.
+    /// The total length of all chunks.
     pub fn encoded_len(&self) -> usize {
         self.layout.length
     }
 
-    /// The size of the next piece. It shrinks with the window when there are many responses.
+    /// The size of the next chunk. It shrinks with the window when there are many responses.
     #[doc(hidden)]
     pub fn piece_bytes(&self) -> usize {
         let share_bytes = self.source.as_deref().map_or(usize::MAX, |(source, _)| source.share_bytes());
@@ -147,7 +149,8 @@ impl StreamedResponse {
         self.source.is_none()
     }
 
-    /// Whether the response is counted towards the memory budget, and so must be kept until its pieces are sent.
+    /// Whether the response is counted towards the memory budget, and so must be kept until its chunks are
+    /// sent.
     #[doc(hidden)]
     pub fn holds_memory(&self) -> bool {
         self.held.is_some()
@@ -164,8 +167,8 @@ impl StreamedResponse {
         Purpose::Part { response_bytes: self.layout.length as u64 }
     }
 
-    /// Loads a small response now, while a failure can still be reported as a status. A large one is loaded by
-    /// `into_pieces`.
+    /// Loads a small response now, while a failure can still be reported as a status. A large one is loaded
+    /// by `into_pieces`.
     pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), ReadError> {
         if self.layout.length <= small_bytes_max() && self.fields().all(|field| field.records.are_all_found())
         {
@@ -178,7 +181,8 @@ impl StreamedResponse {
         probe!("range_streamed");
         let (is_damaged, open) = (source.is_damaged(), source.open_stream());
         self.source = Some(Box::new((source, open)));
-        // A response that has begun can only be aborted, and the client would retry it without learning why.
+        // If a value is known to be unreadable, check all values first. Once a response has begun it can only
+        // be aborted, and the client would retry without seeing the cause.
         if is_damaged { Box::pin(self.read_ahead()).await } else { Ok(()) }
     }
 
@@ -197,7 +201,8 @@ impl StreamedResponse {
         self.source.as_deref().map_or(Ok(()), |(source, _)| source.admit_whole(value_bytes))
     }
 
-    /// The same response with all its values in memory, so that `next_piece` alone can encode it. It must have no events.
+    /// The same response with all its values in memory, so that `next_piece` alone can encode it. It must
+    /// have no events.
     ///
     /// # Errors
     /// Fails if the values exceed the memory limit or cannot be read.
@@ -217,8 +222,8 @@ impl StreamedResponse {
         Ok(self)
     }
 
-    /// The remaining pieces, each loaded and encoded when it is polled. A piece may end within a value,
-    /// and is empty if no scanned key matched. The stream ends after an error.
+    /// The remaining chunks, each loaded and encoded when it is polled. A chunk may end within a value, and
+    /// is empty if no scanned key matched. The stream ends after an error.
     #[doc(hidden)]
     pub fn into_pieces(self) -> BoxStream<'static, Result<Bytes, Status>> {
         let next = async |mut response: StreamedResponse| {
@@ -250,7 +255,7 @@ impl StreamedResponse {
                     let (record, mut piece) = (records[0].clone(), BytesMut::new());
                     let _loading = source.reserve_for_load(&record).await;
                     source.load(&mut records[..1], purpose).await?;
-                    // Exactly one record.
+                    // Encode exactly one record.
                     field.encode(&mut piece, 1, usize::MAX, &mut false);
                     self.encoded_bytes += piece.len();
                     self.held = source.try_hold(piece.len());
@@ -281,7 +286,7 @@ impl StreamedResponse {
     async fn read_ahead(&self) -> Result<(), ReadError> {
         let mut ahead = self.clone();
         while !ahead.is_loaded() && ahead.load_piece().await?.is_some() {
-            // The value has been read once.
+            // Skip the remaining slices, because the whole value has already been read.
             ahead.sliced = None;
             yield_now().await;
         }
@@ -296,7 +301,7 @@ impl StreamedResponse {
         Ok(message.freeze())
     }
 
-    /// Appends the next piece, which is empty if no scanned key matched. Returns false if nothing was left.
+    /// Appends the next chunk, which is empty if no scanned key matched. Returns false if nothing was left.
     pub fn next_piece(&mut self, piece: &mut BytesMut) -> bool {
         if self.layout.parts.is_empty() {
             return false;
@@ -331,13 +336,13 @@ impl StreamedResponse {
 }
 
 impl RecordField {
-    /// Whether the next record is left to `load_piece`, because it is a stub or exceeds the window.
+    /// Whether the next record must go through `load_piece`, because it is a stub or exceeds the window.
     fn needs_values(&self, window_bytes: usize) -> bool {
         let next = self.records.found.as_slice().first().filter(|_| !self.keys_only);
         next.is_some_and(|record| !record.is_loaded() || record.value_bytes() > window_bytes)
     }
 
-    /// Appends loaded records until the piece reaches `end`, and returns whether the field is complete.
+    /// Appends loaded records until `piece` is `end` bytes long, and returns whether the field is complete.
     fn encode(&mut self, piece: &mut BytesMut, end: usize, window_bytes: usize, may_scan: &mut bool) -> bool {
         // Stop at the announced length, because many keys that do not match may follow the last record.
         while self.bytes_left > 0 {

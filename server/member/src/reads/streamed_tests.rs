@@ -34,7 +34,7 @@ fn store(new_each: usize) -> (Store, i64) {
     (store, newest)
 }
 
-/// Returns the lengths of the pieces, after checking that they match the announced length and the response.
+/// Returns the lengths of the chunks, after checking that they match the announced length and the response.
 fn pieces(new_each: usize) -> Vec<usize> {
     let (store, newest) = store(new_each);
     let view = store.view();
@@ -55,7 +55,7 @@ fn pieces(new_each: usize) -> Vec<usize> {
 
 #[test]
 fn filtered_keys_are_skipped_across_pieces() {
-    // Twenty values, a thousand keys apart. Each piece scans half that many keys.
+    // Twenty values, a thousand keys apart. Each chunk scans half that many keys.
     let lengths = pieces(1000);
     let in_vain = lengths.iter().filter(|length| **length == 0).count();
     assert!(in_vain >= 19, "{lengths:?}");

@@ -1,8 +1,8 @@
 //! One claim on a lock or leadership, from the client's request to the response.
 //!
-//! If a client disconnects while waiting, its claim must be removed, or it would block the claims behind it. Each claim
-//! therefore runs in its own task until it is granted or withdrawn, even if the RPC is canceled. A claim that cannot be
-//! withdrawn because there is no quorum expires with its lease.
+//! If a client disconnects while waiting, its claim must be removed, or it would block the claims behind it.
+//! Each claim therefore runs in its own task until it is granted or withdrawn, even if the RPC is canceled. A
+//! claim that cannot be withdrawn because there is no quorum expires with its lease.
 
 use super::queue::{Joined, Queue, QueueEntry};
 use super::{Refusal, ask};
@@ -28,7 +28,7 @@ const WITHDRAW_RETRY_MS: u64 = 1_000;
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) name: Bytes,
-    /// If 0, a new lease is granted.
+    /// The claim's lease. If 0, a new lease is granted.
     pub(super) lease: LeaseId,
     /// The value of the claim's key. If the key already exists, `None` leaves its value unchanged.
     pub(super) value: Option<Bytes>,

@@ -6,9 +6,9 @@
 //! election ─┴───────────┘
 //! ```
 //!
-//! Recipes use only operations and information available to any client, and hold no state that others rely on. Both
-//! build on `queue`: keys under a prefix, each attached to its waiter's lease, where the oldest key holds the lock or
-//! leadership. `claim` manages one queue entry from request to response.
+//! Recipes use only operations and information available to any client, and hold no state that others rely
+//! on. Both build on `queue`: keys under a prefix, each attached to its waiter's lease, where the oldest key
+//! holds the lock or leadership. `claim` manages one queue entry from request to response.
 
 mod claim;
 mod election;

@@ -1,7 +1,7 @@
 //! Streams the values that an election's leaders proclaim.
 //!
-//! Watches the leader's key until it is deleted, then looks up the current leader. As in etcd, a leader that came and
-//! went in between is not reported.
+//! Watches the leader's key until it is deleted, then looks up the current leader. As in etcd, a leader that
+//! came and went in between is not reported.
 
 use super::queue::Queue;
 use super::{Refusal, ask, refused};
@@ -22,7 +22,7 @@ pub struct Observer {
     member: MemberHandle,
     queue: Queue,
     require_leader: bool,
-    /// `None` while the leader is unknown.
+    /// The current watch. `None` while the leader is unknown.
     followed: Option<Followed>,
 }
 

@@ -1,8 +1,9 @@
-//! The FIFO queue of waiters for a lock or leadership: keys under a prefix, ordered by create revision. The layout is
-//! etcd's (docs/etcd-notes.md#locks-and-elections), so client-side and server-side recipes share one queue.
+//! The FIFO queue of waiters for a lock or leadership: keys under a prefix, ordered by create revision. The
+//! layout is etcd's (docs/etcd-notes.md#locks-and-elections), so client-side and server-side recipes share
+//! one queue.
 //!
-//! Each waiter waits only for its predecessor's deletion, so a deletion wakes one waiter. It also checks its own key,
-//! which can expire with its lease before its turn.
+//! Each waiter waits only for its predecessor's deletion, so a deletion wakes one waiter. It also checks its
+//! own key, which can expire with its lease before it reaches the front.
 
 use super::{ask, refused};
 use crate::handle::MemberHandle;
@@ -26,7 +27,7 @@ pub(super) struct Queue {
 #[derive(Debug)]
 pub(super) struct QueueEntry {
     pub(super) key: Bytes,
-    /// A key that was deleted and created again is another claim.
+    /// The key's create revision. A key that was deleted and created again is a different claim.
     pub(super) create_revision: i64,
 }
 

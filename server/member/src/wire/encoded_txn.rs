@@ -1,12 +1,12 @@
 //! An encoded TxnRequest, decoded one nesting level at a time.
 //!
-//! An operation can take 2 bytes on the wire and 128 after prost decodes it, so a 1 MB request could allocate 100 MB
-//! before its operations are counted. Instead, one pass validates the bytes as prost would, without keeping anything.
-//! Each level is then decoded separately, and a level whose lists are too long is rejected before its elements are
-//! decoded.
+//! An operation can take 2 bytes on the wire and 128 after prost decodes it, so a 1 MB request could allocate
+//! 100 MB before its operations are counted. Instead, one pass validates the bytes as prost would, without
+//! keeping anything. Each level is then decoded separately, and a level whose lists are too long is rejected
+//! before its elements are decoded.
 //!
-//! Smaller message types would not be enough: a compare takes 2 bytes encoded and 112 decoded, and a one-element list
-//! allocates capacity for four.
+//! Smaller message types would not be enough: a compare takes 2 bytes encoded and 112 decoded, and a
+//! one-element list allocates capacity for four.
 
 use crate::pb;
 use bytes::{Buf, BufMut, Bytes};
@@ -14,8 +14,8 @@ use pb::request_op::Request as WireOp;
 use prost::encoding::{DecodeContext, WireType, message, skip_field};
 use prost::{DecodeError, Message, Oneof};
 
-/// prost allows 49 nested transactions, so its recursion limit is reset at each of this many outer levels.
-/// The log allows 200 in all.
+/// The number of outer nesting levels at which prost's recursion limit is reset, because prost alone allows
+/// only 49 nested transactions. The log format allows 200 in total.
 const UNCOUNTED_DEPTH: u8 = 140;
 
 /// A request's bytes, which are valid protobuf with at most 189 nested transactions.

@@ -1,5 +1,5 @@
-//! Maps each request error to its gRPC status code. The message is the error's own text, which clients compare byte for
-//! byte.
+//! Maps each request error to its gRPC status code. The message is the error's own text, which clients
+//! compare byte for byte.
 
 use detcd_engine::request::RequestError;
 use tonic::{Code, Status};

@@ -1,7 +1,7 @@
 //! `mvccpb.Event`, encoded once for all watchers.
 //!
-//! The engine emits each batch of events once. `encode_batch` turns it into shared bytes, which every watch response
-//! copies into its frame. Clients and tests read the fields with `decoded`.
+//! The engine emits each batch of events once. `encode_batch` turns it into shared bytes, which every watch
+//! response copies into its frame. Clients and tests read the fields with `decoded`.
 
 use super::key_value::KeyValue;
 use bytes::{Buf, BufMut, Bytes};

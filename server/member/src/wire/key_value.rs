@@ -1,7 +1,7 @@
 //! `mvccpb.KeyValue`, encoded directly from the store's record.
 //!
-//! Otherwise a LIST of 10,000 keys would copy every value twice: into a message, then into the frame. Clients and tests
-//! use the same type with owned fields. Equality compares the fields, regardless of representation.
+//! Otherwise a LIST of 10,000 keys would copy every value twice: into a message, then into the frame. Clients
+//! and tests use the same type with owned fields. Equality compares the fields, regardless of representation.
 
 use super::field;
 use bytes::{Buf, BufMut, Bytes};

@@ -94,7 +94,7 @@ pub fn status_response(header: Option<pb::ResponseHeader>, status: Status) -> pb
         header,
         version: ETCD_VERSION.to_owned(),
         // etcd reports the size of its file, in which compaction frees pages. So compacted data counts
-        // towards the size but is not in use, and history is both.
+        // towards the size but not the size in use, and uncompacted history counts towards both.
         db_size: occupied(status.state_bytes.saturating_add(status.forgotten_bytes)),
         leader: status.leader.map_or(0, |leader| leader.0),
         raft_index: status.committed,

@@ -1,9 +1,9 @@
-//! Converts between etcd's protobuf messages and the engine's types. It makes no decisions.
+//! Converts between etcd's protobuf messages and the engine's types. It contains no request logic.
 //!
-//! `kv`, `txn`, `lease`, `cluster`, `maintenance`, `auth` and `watch` convert requests and responses. `error` maps
-//! errors to gRPC codes.
-//! Three messages are hand-written: `key_value` and `event` make up most of the traffic and encode directly from the
-//! engine's data, and `encoded_txn` defers decoding a transaction until its operations are counted.
+//! `kv`, `txn`, `lease`, `cluster`, `maintenance`, `auth` and `watch` convert requests and responses. `error`
+//! maps errors to gRPC codes. Three messages are hand-written: `key_value` and `event` make up most of the
+//! traffic and encode directly from the engine's data, and `encoded_txn` defers decoding a transaction until
+//! its operations are counted.
 
 pub mod auth;
 pub mod cluster;

@@ -1,7 +1,8 @@
 //! Converts Txn messages.
 //!
-//! A request is rejected for its first error in etcd's order: at each level, the lengths of the three lists, then the
-//! compare keys, then each operation. Duplicate keys come last; `engine/txn/check` detects them once the tree is built.
+//! A request is rejected for its first error in etcd's order: at each level, the lengths of the three lists,
+//! then the compare keys, then each operation. Duplicate keys come last; `engine/txn/check` detects them once
+//! the tree is built.
 
 use super::encoded_txn::{self, EncodedTxn, Level, LevelOp};
 use super::{header, kv};

@@ -1,4 +1,5 @@
-//! The calls that `detcd migrate` uses to read and set the gate, and to make a member bind etcd's addresses.
+//! The calls that `detcd migrate` uses to read and set the write gate, and to make a member bind etcd's
+//! addresses.
 
 use super::{CallMetadata, Service};
 use crate::clock::steady_ms;
@@ -41,7 +42,7 @@ impl Service {
             Default::default()
         };
         let take_over = self.member.take_over();
-        // Either request has brought this member up to date.
+        // The alarm request above brought this member up to date, so the local gate is current.
         let gate = alarms.into_iter().find_map(Gate::of_alarm).or(take_over.gate()).unwrap_or_default();
         let (take_over_urls, addresses) = take_over.reported();
         Ok(GateResponse {
@@ -57,7 +58,8 @@ impl Service {
         })
     }
 
-    /// The counterpart of etcd's database file: the values and the index, without the WAL.
+    /// The size on disk of the values and the index, without the WAL. Comparable to the size of etcd's
+    /// database file.
     async fn disk_bytes(&self) -> Result<u64, DiskError> {
         let Some((_, files)) = self.member.diagnostics.host.get() else { return Ok(0) };
         let (dir, mut size_bytes) = (files.snap.with_file_name("values"), 0);

@@ -21,7 +21,7 @@ enum Target<'a> {
     Unfinished(Replacement),
 }
 
-/// `name` may also be an ID.
+/// Finds a member or an unfinished replacement by name or hexadecimal ID.
 fn find<'a>(state: &'a StateView, name: &str) -> Result<Target<'a>, Status> {
     let is_id = |id: MemberId| u64::from_str_radix(name, 16) == Ok(id.0);
     let is_named = |member: &&Member| !name.is_empty() && member.name == name || is_id(member.id);
@@ -30,7 +30,8 @@ fn find<'a>(state: &'a StateView, name: &str) -> Result<Target<'a>, Status> {
     match named[..] {
         [member] => unfinished.retain(|found| [found.old, found.new].contains(&member.id)),
         [] if unfinished.iter().any(|found| is_id(found.old)) => unfinished.retain(|found| is_id(found.old)),
-        // The name disappeared with the old member's removal, and reappears when the new one starts.
+        // During a replacement, no member has the name between the old member's removal and the new member's
+        // start.
         [] => unfinished.retain(|found| state.members()[&found.new].name.is_empty()),
         _ => {
             return Err(Status::invalid_argument(format!(
@@ -108,7 +109,7 @@ impl Service {
                 is_resumed: new_id == old.id,
             })
         };
-        // A new member that started and then became unreachable needs a replacement itself.
+        // A replacement member that started and then became unreachable must itself be replaced.
         let begun = match unfinished {
             Some(found) if old.incarnation.is_none() => {
                 return respond(found.old, found.new, final_urls(old));

@@ -1,11 +1,11 @@
-//! Finds the heaviest of any number of names in bounded memory, with a batched form of the Space-Saving algorithm
-//! (Metwally, Agrawal and El Abbadi, 2005).
+//! Finds the heavy hitters among an unbounded set of names in bounded memory, with a batched form of the
+//! Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005).
 
 use crate::pb::detcdpb::Load;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// When the table is full, its lighter half is evicted.
+/// The table's capacity. When it is full, the half with the lowest weights is evicted.
 const NAMES_MAX: usize = 1024;
 /// The approximate CPU time of a small request, and the number of bytes that add a microsecond
 /// (docs/performance.md#cpu-time).
@@ -13,7 +13,7 @@ const REQUEST_US: u64 = 30;
 const BYTES_PER_US: u64 = 100;
 
 impl Load {
-    /// Requests of all kinds.
+    /// The total number of requests of all kinds.
     pub fn requests(&self) -> u64 {
         self.ranges + self.puts + self.deletes + self.txns + self.others
     }
@@ -25,7 +25,7 @@ impl Load {
             + self.evaluation_us
     }
 
-    /// Adds `other` to this.
+    /// Adds `other` to this load.
     pub fn add(&mut self, other: &Load) {
         self.ranges += other.ranges;
         self.puts += other.puts;
@@ -41,7 +41,7 @@ impl Load {
 
 #[derive(Debug)]
 pub(super) struct HeavyHitters<K> {
-    /// The load since a name was inserted, and the `floor` at that time.
+    /// For each name, its load since it was inserted and the value of `floor` at that time.
     entries: BTreeMap<K, (Load, u64)>,
     /// An upper bound on the weight of any evicted name.
     floor: u64,
@@ -64,7 +64,7 @@ impl<K: Ord> HeavyHitters<K> {
         }
     }
 
-    /// The loads are lower bounds.
+    /// Returns the `limit` heaviest names, heaviest first. Their loads are lower bounds.
     pub(super) fn into_top(self, limit: usize) -> impl Iterator<Item = (K, Load)> {
         let mut entries: Vec<(K, Load)> =
             self.entries.into_iter().map(|(name, (load, _))| (name, load)).collect();

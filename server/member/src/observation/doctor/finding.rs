@@ -45,7 +45,7 @@ pub const SAFETY_CHECKS: [&str; 17] = [
 ];
 
 impl Finding {
-    /// A finding about the whole cluster.
+    /// Creates a warning that names no members. Use `on` to add them.
     pub fn warning(check: &str, cause: &str, remedy: &str) -> Finding {
         let is_health = HEALTH_CHECKS.contains(&check);
         assert!(is_health || SAFETY_CHECKS.contains(&check), "unknown check {check}");
@@ -78,7 +78,8 @@ impl Finding {
     }
 }
 
-/// Joins the findings that differ only in their members, and sorts by severity and then from causes to symptoms.
+/// Merges findings that differ only in their members, and sorts them by severity, with causes before
+/// symptoms.
 pub fn merge(findings: Vec<Finding>) -> Vec<Finding> {
     let mut merged: Vec<Finding> = Vec::new();
     for finding in findings {

@@ -7,7 +7,8 @@ use detcd_engine::gate::Gate;
 
 const SLOW_DISK_MS: u64 = 50;
 const SLOW_LINK_MS: u64 = 50;
-/// A witness is meant to be far away, and writes do not usually wait for it.
+/// The disk and network latency threshold for a witness. Higher, because a witness is expected to be remote
+/// and writes do not usually wait for it.
 const SLOW_WITNESS_MS: u64 = 500;
 const SLOW_WRITE_MS: u64 = 200;
 const STALL_MS: u64 = 1000;
@@ -15,11 +16,13 @@ const CPU_WAIT_MS: u64 = 10;
 const QUEUE_MS: u64 = 20;
 const BUSY_PERCENT: u32 = 80;
 const EVALUATION_PERCENT: u32 = 50;
-/// A client that writes at this rate is reported. If writes are queueing, a tenth of it is enough.
+/// The write rate at which a client is reported as a bulk writer. The threshold is a tenth of this while
+/// writes are queueing.
 const BULK_BYTES_PER_SECOND: u64 = 10_000_000;
-/// Pings are a second apart, so a shorter interval can miss them on a slow link.
+/// The minimum measurement interval for reporting a broken link. Pings are a second apart, so a shorter
+/// interval can miss them on a slow link.
 const PINGS_MS: u64 = 2500;
-/// How rustls reports that this side, or the other, rejected a handshake.
+/// The rustls error texts for a handshake rejected by this side and by the peer.
 const TLS_REJECTIONS: [&str; 2] = ["invalid peer certificate", "received fatal alert"];
 
 fn typical_ms(timing: Option<Timing>) -> u64 {
@@ -114,7 +117,8 @@ fn conflict(report: &MemberReport) -> Option<Finding> {
 }
 
 fn alarms(report: &MemberReport) -> Option<Finding> {
-    // An isolated member lists the alarm although the others may serve.
+    // Ignore CORRUPT on a member with a conflicting history: it lists the alarm even if the other members
+    // still serve.
     let (cause, remedy) = if report.has_corrupt_alarm && !report.has_conflict {
         (
             "CORRUPT: the members' data differs, and writes are rejected",

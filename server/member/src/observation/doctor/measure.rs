@@ -14,12 +14,12 @@ use std::ops::RangeInclusive;
 
 pub(crate) const INTERVALS_MS: RangeInclusive<u32> = 1000..=60_000;
 const SAMPLE_MS: u64 = 20;
-/// Timers have this resolution, so a shorter delay is not a wait for the CPU.
+/// The timer resolution. This much of a sleep's overshoot is not counted as waiting for the CPU.
 const TIMER_US: u64 = 2000;
 const WRITE_PAUSE_MS: u64 = 250;
 const STALLED_WRITE_US: u64 = 1_000_000;
 
-/// The means of a histogram's new observations, one for each sample that found any.
+/// Samples a histogram periodically, and keeps the mean of the new observations in each period that had any.
 struct Series {
     histogram: Histogram,
     count: u64,
@@ -35,7 +35,7 @@ impl Series {
 
     fn sample(&mut self) {
         let (count, sum_secs) = (self.histogram.get_sample_count(), self.histogram.get_sample_sum());
-        // The count and the sum are not updated together.
+        // Check both, because the count and the sum are not updated atomically.
         if count > self.count && sum_secs > self.sum_secs {
             self.means_us.push(((sum_secs - self.sum_secs) * 1e6) as u64 / (count - self.count));
             (self.count, self.sum_secs) = (count, sum_secs);
@@ -43,7 +43,8 @@ impl Series {
     }
 }
 
-/// The typical value is the lower median, so that a single outlier does not cause a finding.
+/// Summarizes the samples. The typical value is the lower median, so that a single outlier does not cause a
+/// finding.
 fn timing(mut samples_us: Vec<u64>) -> Option<Timing> {
     samples_us.sort_unstable();
     Some(Timing { worst_us: *samples_us.last()?, typical_us: samples_us[(samples_us.len() - 1) / 2] })
@@ -61,13 +62,15 @@ struct TestWrites {
 }
 
 impl TestWrites {
-    /// An idle cluster would show no disk latency. Deleting an empty range goes through every WAL and changes nothing.
+    /// Sends test writes until dropped, because an idle cluster would show no disk latency. Each deletes an
+    /// empty range, which is written to every WAL but changes nothing.
     async fn run(&mut self, member: &MemberHandle) {
         let member = member.on_behalf_of(Proof::OfTheProcess);
         let is_shadow = member.take_over().gate().is_some_and(|gate| gate.phase == Phase::Shadow);
         let member = if is_shadow { member.for_replay() } else { member.for_migration() };
         loop {
-            // Witnesses and learners accept no writes, and a full disk has no room to spare for them.
+            // Skip the write on witnesses and learners, which accept none, and during an alarm, as the disk
+            // may be full.
             let status = member.status();
             if !member.me.is_witness()
                 && !status.is_learner
@@ -88,7 +91,8 @@ impl TestWrites {
     }
 }
 
-/// Returns after `interval_ms`, even if the disk hangs or there is no quorum.
+/// Measures this member and builds its report. Returns after `interval_ms`, even if the disk hangs or there
+/// is no quorum.
 pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, MemberReport> {
     Box::pin(async move {
         let recording = member.diagnostics.activity.start(TopRequest::default());
@@ -104,7 +108,8 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
             sampled = sample_metrics(member, interval_ms.into()) => sampled,
             _ = join(measure_space, writes.run(member)) => unreachable!("the test writes do not end"),
         };
-        // An unfinished write is a lower bound, which counts only if it is the slowest.
+        // The elapsed time of an unfinished write is only a lower bound, so include it only if it is the
+        // slowest.
         let pending_us = writes.pending.map(micros).filter(|us| writes.took_us.iter().all(|took| took < us));
         if writes.took_us.is_empty() && pending_us >= Some(STALLED_WRITE_US) {
             writes.error = "it did not finish within the interval".to_owned();
@@ -159,7 +164,7 @@ async fn sample_metrics(member: &MemberHandle, interval_ms: u64) -> MemberReport
     let (began, busy_secs) = (clock.now(), metrics.tasks.turn.get_sample_sum());
     let (mut delays_us, mut settled_index, mut elapsed_ms) = (Vec::new(), 0, 0);
     let mut memory_waiters = Vec::new();
-    // A little longer than asked, so that even the shortest interval sees a ping.
+    // Run slightly longer than requested, so that even the shortest interval includes a ping.
     while elapsed_ms < interval_ms + 5 * SAMPLE_MS {
         if elapsed_ms <= interval_ms / 2 {
             settled_index = member.status().committed;

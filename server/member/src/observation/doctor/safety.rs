@@ -4,17 +4,18 @@ use super::finding::{count_voters, reports, size, span};
 use crate::pb::detcdpb::{CertificateExpiry, Configuration, ExaminedMember, Finding, MemberReport};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A daily backup may be an hour late.
+/// The default maximum backup age: one day, plus an hour of slack.
 const BACKUP_AGE_MAX_MS: u64 = 25 * 3_600_000;
-/// Longer than an archiver needs to fail over or restart.
+/// How long an archiver may be overdue before it is reported. Allows for a failover or restart.
 const ARCHIVE_GRACE_MS: u64 = 120_000;
-/// A trial reports every second, and needs a few to fail over.
+/// How long a trial migration may be silent before it is reported. It reports every second, and a failover
+/// takes a few seconds.
 const TRIAL_GRACE_MS: u64 = 10_000;
 const WARNING_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 const LOW_DISK_BYTES: u64 = 1_000_000_000;
 const CRITICAL_DISK_BYTES: u64 = 200_000_000;
-/// Longer than the transit time of any report.
+/// The clock skew at which a warning is raised. Exceeds the transit time of any report.
 const CLOCK_SKEW_SECS: u64 = 5;
 const DAY_SECS: i64 = 86_400;
 
@@ -55,7 +56,8 @@ fn auth(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
     (!newest.is_auth_enabled).then(|| Finding::warning("auth", &cause, remedy).critical_if(is_open))
 }
 
-/// Clients such as Kubernetes compact by themselves, so a missing flag alone is not a finding.
+/// Reports history that is not being compacted. A missing auto-compaction flag alone is not a finding,
+/// because clients such as Kubernetes run their own compactions.
 fn compaction(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
     if configurations(members).any(|(_, configuration)| compacts_on_pressure(configuration)) {
         return None;
@@ -92,7 +94,8 @@ fn trial(members: &[ExaminedMember]) -> Option<Finding> {
 }
 
 fn headroom(report: &MemberReport, is_witness: bool) -> [Option<Finding>; 3] {
-    // History then fills the limits by design, and is assumed to take the same share of both.
+    // With compaction on pressure, history is expected to fill the limits, so exclude it. Assume that it
+    // takes the same fraction of the quota and of the index.
     let is_history_free =
         report.configuration.as_ref().is_some_and(compacts_on_pressure) && !report.is_shadow;
     let share = |check, what, mut used_bytes: u64, limit_bytes, flag| {
@@ -140,14 +143,14 @@ fn disk_space(report: &MemberReport) -> Option<Finding> {
     Some(Finding::warning("disk_space", &cause, remedy).critical_if(least_bytes < CRITICAL_DISK_BYTES))
 }
 
-/// A finding if the certificate expires soon.
+/// Returns a finding if the certificate has expired or expires within 30 days.
 pub fn expiry(certificate: &CertificateExpiry) -> Option<Finding> {
     let CertificateExpiry { file, subject, remaining_secs, is_required } = certificate;
     let left = span(remaining_secs.unsigned_abs());
     let when = if *remaining_secs < 0 { format!("expired {left} ago") } else { format!("expires in {left}") };
     let cause = format!("certificate {subject:?} in {file} {when}");
     let remedy = "renew it, or rotate the CA; see docs/certificates.md";
-    // An expired CA is harmless if its successor is present.
+    // An expired CA is not critical if its replacement is present.
     let is_critical = if *remaining_secs < 0 { *is_required } else { *remaining_secs < 7 * DAY_SECS };
     (*remaining_secs < 30 * DAY_SECS)
         .then(|| Finding::warning("certificate_expiry", &cause, remedy).critical_if(is_critical))
@@ -214,7 +217,8 @@ fn backup(members: &[ExaminedMember], age_max_ms: u64) -> Option<Finding> {
     let overdue_ms = reports(members).filter_map(|(_, report)| report.archive_overdue_ms).min();
     let overdue_ms = overdue_ms.map_or(0, |overdue_ms| overdue_ms.max(0).cast_unsigned());
     let mut cause = match reports(members).filter_map(|(_, report)| report.backup_age_ms).min() {
-        // Beyond `age_max_ms`, snapshot files may have replaced the archiver for good.
+        // Once the archiver is overdue by `age_max_ms`, stop reporting it: it may have been retired in favour
+        // of snapshot files.
         Some(ARCHIVE_GRACE_MS..) if (ARCHIVE_GRACE_MS..age_max_ms).contains(&overdue_ms) => {
             format!("the continuous backup has made no progress for {}", span(overdue_ms / 1000))
         }

@@ -1,4 +1,5 @@
-//! Detects members that serve separate clusters. Equal IDs prove nothing, because they are derived from the flags.
+//! Detects members that serve separate clusters. Equal cluster IDs do not rule this out, because IDs are
+//! derived from the flags.
 
 use super::finding::reports;
 use crate::pb::detcdpb::{DiagnoseResponse, ExaminedMember, Finding};
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const REMEDY: &str =
     "if these should be one cluster, stop the clients; see docs/disaster-recovery.md#split-cluster";
 
-/// A finding if the endpoints that gave these diagnoses are not one cluster.
+/// Returns a finding if these diagnoses come from endpoints of different clusters.
 pub fn between(diagnoses: &[(&str, &DiagnoseResponse)]) -> Option<Finding> {
     let mut groups: Vec<Vec<(&str, &DiagnoseResponse)>> = Vec::new();
     for &(endpoint, diagnosis) in diagnoses {
@@ -37,7 +38,7 @@ fn are_separate(one: &DiagnoseResponse, other: &DiagnoseResponse) -> bool {
             }
         })
     };
-    // Two quorums of one cluster share a member.
+    // Any two quorums of one cluster overlap, so disjoint quorums imply separate clusters.
     let has_two_quorums = quorum(one).zip(quorum(other)).is_some_and(|(one, other)| one.is_disjoint(&other));
     one.cluster_id != other.cluster_id || one.members.iter().any(has_twin) || has_two_quorums
 }
@@ -49,8 +50,8 @@ fn quorum(diagnosis: &DiagnoseResponse) -> Option<BTreeSet<u64>> {
     (2 * reported.len() > voters().count()).then_some(reported)
 }
 
-/// A finding if a lone member is configured as one of several, but was bootstrapped at an address that none
-/// of them has.
+/// Returns a finding if the only member of a cluster has an `--initial-cluster` that lists several members
+/// but none of its own peer URLs.
 pub(super) fn from_configured(
     members: &[ExaminedMember],
     membership: &BTreeMap<MemberId, Member>,
@@ -72,7 +73,7 @@ pub(super) fn from_configured(
 mod tests {
     use super::*;
 
-    /// Each member is an ID, an incarnation, and whether it reported.
+    /// Builds a diagnosis from `(ID, incarnation, has a report)` tuples, one per member.
     fn diagnosis(members: &[(u64, u64, bool)]) -> DiagnoseResponse {
         let member = |&(id, incarnation, has_report): &(u64, u64, bool)| ExaminedMember {
             id,

@@ -8,7 +8,7 @@ fn ms(ms: u64) -> Option<Timing> {
     Some(Timing { typical_us: 1000 * ms, worst_us: 1000 * ms })
 }
 
-/// Just within every limit.
+/// Builds `count` members whose reports are just within every threshold.
 fn healthy(count: u64) -> Members {
     let certificate = CertificateExpiry { remaining_secs: 30 * 86_400, ..Default::default() };
     let report = MemberReport {
@@ -63,7 +63,8 @@ fn stop(members: &mut Members, id: u64) {
     all(members, |report| _ = report.round_trips.remove(&id));
 }
 
-/// An expected finding is its check, `!` if it is critical, and its members.
+/// Checks each case against a healthy cluster of three. An expected finding is written as the check's name,
+/// `!` if it is critical, and the affected members.
 fn run(cases: &[Case]) {
     for (index, (expected, change)) in cases.iter().enumerate() {
         let mut members = healthy(3);

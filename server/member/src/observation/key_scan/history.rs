@@ -25,7 +25,7 @@ impl HistoryScan {
         HistoryScan { view, next_key: range.start().to_vec(), range, revisions, limit, found: Vec::new() }
     }
 
-    /// Returns up to `limit` changes, newest first, after the last slice.
+    /// Scans one slice. After the last slice, returns up to `limit` changes, newest first.
     pub(crate) fn step(&mut self) -> Option<Vec<RecordRef>> {
         let HistoryScan { view, range, revisions, limit, next_key, found } = self;
         let trim = |found: &mut Vec<RecordRef>| {

@@ -24,7 +24,7 @@ fn groups_end_at_a_slash() {
     }
 }
 
-/// One put or delete per revision. The larger stores take several slices.
+/// Generates one random put or delete per revision. Large counts make a scan take several slices.
 fn random_changes(random: &mut Random, count: i64) -> Vec<RecordRef> {
     let mut live: BTreeMap<Vec<u8>, RecordHeader> = BTreeMap::new();
     let mut below = |bound: u64| (random.next_u64() % bound) as usize;

@@ -10,14 +10,14 @@ use std::mem::take;
 pub(crate) struct UsageScan {
     view: View,
     next_key: Vec<u8>,
-    /// The versions seen so far of the current key.
+    /// The totals of the current key's versions so far.
     key: Sums,
     groups: Groups,
 }
 
 #[derive(Clone, Default)]
 struct Sums {
-    /// Including deleted keys.
+    /// The number of keys in the index, including deleted ones.
     indexed_keys: u64,
     keys: u64,
     live_bytes: u64,
@@ -29,7 +29,7 @@ struct Groups {
     request: UsageRequest,
     open_name: Vec<u8>,
     open: Sums,
-    /// Candidates for the response.
+    /// The completed groups that may appear in the response.
     closed: Vec<(Vec<u8>, Sums)>,
     count: u64,
     total: Sums,
@@ -47,7 +47,7 @@ impl UsageScan {
         }
     }
 
-    /// Returns the response after the last slice.
+    /// Scans one slice. Returns the response after the last slice.
     pub(crate) fn step(&mut self) -> Option<UsageResponse> {
         let UsageScan { view, next_key, key, groups } = self;
         let prefix = groups.request.prefix.clone();
@@ -101,7 +101,7 @@ impl Groups {
 
     fn trim(&mut self) {
         if !self.request.in_key_order {
-            // Stable, so that rows of equal size stay in key order.
+            // Use a stable sort, so that rows of equal size stay in key order.
             self.closed.sort_by_key(|(_, sums)| Reverse(sums.bytes()));
         }
         self.closed.truncate(self.request.limit as usize);

@@ -2,16 +2,18 @@
 
 use super::{MARKS_MAX, Mark, Timeline};
 
-/// In the `member` directory.
+/// The name of the timeline file in the `member` directory.
 pub(crate) const NAME: &str = "timeline";
 pub(crate) const BYTES_MAX: usize = MAGIC.len() + 1 + 8 * (3 + 3 * MARKS_MAX) + 4;
-/// The version follows it. Version 2 adds `archive_due_ms`, and is written only if that is set.
+/// The file's magic, followed by a version byte. Version 2 adds `archive_due_ms`, and is written only if that
+/// field is set.
 const MAGIC: &[u8] = b"DTCTIME";
-/// Keeps all arithmetic on times far from overflow.
+/// The upper bound on decoded times, which prevents arithmetic overflow.
 const TIME_MS_MAX: i64 = 1 << 53;
 
 impl Timeline {
-    /// `now_ms` and `wall_ms` are the same moment on the steady clock and the wall clock.
+    /// Encodes the timeline. `now_ms` and `wall_ms` are the current time on the steady clock and the wall
+    /// clock.
     pub(crate) fn encode(&self, now_ms: i64, wall_ms: i64) -> Vec<u8> {
         let head = [wall_ms, self.backup_ms.map_or(-1, |backup_ms| now_ms - backup_ms)];
         let marks =
@@ -24,7 +26,7 @@ impl Timeline {
         bytes
     }
 
-    /// The error is the reason to ignore the file.
+    /// Decodes a timeline file. The error explains why the file is unusable.
     pub(crate) fn decode(bytes: &[u8], now_ms: i64, wall_ms: i64) -> Result<Timeline, &'static str> {
         const CORRUPT: &str = "it is corrupt, or has an unknown version";
         let (body, checksum) = bytes.split_last_chunk().ok_or(CORRUPT)?;

@@ -1,7 +1,7 @@
 use super::*;
 use detcd_engine::random::Random;
 
-/// The model is the time of every write. Odd seeds have outages.
+/// Compares lookups with a model that records the time of every write. Odd seeds include outages.
 #[test]
 fn lookups_are_correct_and_precise_without_outages() {
     for seed in 0..4 {

@@ -1,7 +1,9 @@
-//! A second connection to each peer, so that heartbeats, votes, read indexes and keepalives do not wait behind log entries.
+//! A second connection to each peer, so that heartbeats, votes, read indexes and keepalives do not wait
+//! behind log entries.
 //!
-//! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
-//! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
+//! It is an optimization: while it is not open, these messages use the log connection. Raft tolerates the
+//! reordering. The connection also carries the pings, whose round-trip time would otherwise include the wait
+//! behind log entries.
 
 use super::frame_writer::{FrameCall, Outbox};
 use super::probe::Prober;
@@ -19,7 +21,7 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// Decides which messages to one peer use the connection.
+/// Decides which messages to one peer use the control connection.
 #[derive(Debug)]
 pub(super) struct Router {
     queue: mpsc::Sender<PeerMessage>,
@@ -28,7 +30,7 @@ pub(super) struct Router {
     commit: u64,
 }
 
-/// Sends the messages that the `Router` assigns to the connection.
+/// Sends the messages that the `Router` assigns to the control connection.
 pub(super) struct Lane {
     messages: Outbox,
     is_open: Arc<AtomicBool>,
@@ -43,7 +45,8 @@ pub(super) fn channel() -> (Router, Lane) {
 }
 
 impl Router {
-    /// `None` if the message travels with the log. Call it for every message.
+    /// Returns the control queue, or `None` if the message must use the log connection. Must be called for
+    /// every message.
     pub(super) fn route(&mut self, message: &PeerMessage) -> Option<&mpsc::Sender<PeerMessage>> {
         let is_control = match &message.body {
             PeerBody::Raft(raft) => match raft.kind {
@@ -51,8 +54,9 @@ impl Router {
                     self.commit = raft.commit;
                     false
                 }
-                // Raft answers each heartbeat response with another append. A follower that lags the quorum therefore gets
-                // its heartbeats behind the log, which paces the appends to what its link carries.
+                // Raft sends another append for each heartbeat response. Heartbeats to a follower that lags
+                // the quorum therefore use the log connection, which limits the appends to the link's
+                // throughput.
                 RaftMessageKind::Heartbeat => raft.commit >= self.commit,
                 kind => kind == RaftMessageKind::HeartbeatResponse || kind.is_of_an_election(),
             },
@@ -67,8 +71,8 @@ impl Router {
 }
 
 impl Lane {
-    /// Keeps the connection open. Returns if it goes silent and a new one times out too, which means that the URL no longer
-    /// reaches the peer. Call `close` after dropping the future.
+    /// Keeps the control connection open. Returns if the connection stops responding and reconnecting times
+    /// out too, which means that the URL no longer reaches the peer. Call `close` after dropping the future.
     pub(super) async fn run(
         &mut self,
         prober: &Prober,
@@ -83,7 +87,8 @@ impl Lane {
                     let send = async {
                         let ended = self.send(channel.clone(), prober, sent.clone()).await;
                         if ended.is_err_and(|status| status.code() == Code::Unimplemented) {
-                            // An older release. Upgrading it closes the connection.
+                            // The peer's release lacks this service. Wait until an upgrade closes the
+                            // connection.
                             pending::<()>().await;
                         }
                     };

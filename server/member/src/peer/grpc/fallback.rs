@@ -1,11 +1,13 @@
 //! Reaching a member that cannot be dialed, for example after it restarted at a new address.
 //!
-//! On each connection that it dials, a member subscribes to the other member's messages. The other member sends on the
-//! subscription only while its own connection to the registered URLs is down. The subscriber must present the incarnation
-//! that the cluster has recorded for it, which is the credential of every frame. No address from the network is dialed.
+//! On each connection that it dials, a member subscribes to the other member's messages. The other member
+//! sends on the subscription only while its own connection to the registered URLs is down. The subscriber
+//! must present the incarnation that the cluster has recorded for it, which is the credential of every frame.
+//! No address from the network is dialed.
 //!
-//! A new member has no recorded incarnation, and needs the leader's messages to publish one. Its first subscriber is
-//! therefore trusted, as its frames are, until the cluster records an incarnation: that ends the subscription of any other.
+//! A new member has no recorded incarnation, and needs the leader's messages to publish one. Its first
+//! subscriber is therefore trusted, as its frames are, until the cluster records an incarnation: that ends
+//! the subscription of any other.
 
 use super::link::Link;
 use super::parts::{self, Parts};
@@ -64,7 +66,7 @@ impl Fallback for PeerService {
     }
 }
 
-/// Delivers what the peer sends on the subscription, until the connection fails.
+/// Delivers the messages that arrive on the subscription, until the connection fails.
 pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> Result<(), Status> {
     let inbox = &prober.inbox;
     let mut client = FallbackClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
@@ -83,8 +85,8 @@ pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> R
                 let deliver = async {
                     let (mut parts, mut is_checked) = (Parts::default(), false);
                     while let Some(message) = frames.message().await? {
-                        // I36. The peer cannot distinguish a member that has moved from a copy of an
-                        // unreachable one.
+                        // I36: check that this process is not a copy. The peer cannot distinguish a member
+                        // that has moved from a copy of an unreachable member.
                         if !std::mem::replace(&mut is_checked, true) && prober.may_be_copy(&channel).await {
                             return std::future::pending().await;
                         }

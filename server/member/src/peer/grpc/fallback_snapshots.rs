@@ -1,5 +1,6 @@
-//! Snapshots for a member that cannot be dialed. It opens a call on which the roles are reversed: the callee sends the
-//! chunks, and the caller acknowledges each. The call belongs to the member's subscription (see `fallback`).
+//! Snapshots for a member that cannot be dialed. It opens a call on which the roles are reversed: the callee
+//! sends the chunks, and the caller acknowledges each. The call belongs to the member's subscription (see
+//! `fallback`).
 
 use super::{FRAME_BYTES_MAX, PeerService, RETRY_MS, UNKNOWN_SUBSCRIBER};
 use crate::peer::PeerInbox;
@@ -40,7 +41,7 @@ impl FallbackSnapshots for PeerService {
             (requests, waiting, unacknowledged),
             |(mut requests, mut waiting, unacknowledged)| async move {
                 if let Some(reply) = unacknowledged {
-                    // The sender may have timed out. It then sends the chunk again.
+                    // Ignore a send error: the sender has timed out, and will resend the chunk.
                     _ = reply.send(requests.message().await.ok()??.ack?);
                 }
                 let (chunk, reply) = waiting.recv().await?;
@@ -67,7 +68,7 @@ pub(super) async fn receive(
 ) -> Infallible {
     loop {
         if pull(channel, inbox, subscriber).await.is_err_and(|status| status.code() == Code::Unimplemented) {
-            // An older release. Upgrading it closes the connection.
+            // The peer's release lacks this call. Wait until an upgrade closes the connection.
             return pending().await;
         }
         inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;

@@ -1,13 +1,15 @@
-//! Bounds the lists in a peer request before it is decoded. An empty item takes 2 bytes encoded, and up to 80 decoded.
+//! Bounds the lists in a peer request before it is decoded. An empty item takes 2 bytes encoded, and up to 80
+//! decoded.
 
 use bytes::Buf;
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
 
-/// Four times the number of values that a member requests at once.
+/// The limit on the field count: four times the number of values that a member requests at once.
 const FIELDS_MAX: usize = 1024;
-/// The fields of `FetchRequest` that contain lists: `values` and `place`. No other request has a list below its top level.
+/// The fields of `FetchRequest` that contain lists: `values` and `place`. No other request has a list below
+/// its top level.
 const FETCH_LISTS: &[u32] = &[4, 8];
 
 /// Checks one encoded message of the peer call at `path`.

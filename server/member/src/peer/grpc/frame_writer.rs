@@ -1,8 +1,8 @@
 //! Writes the request body of a frame stream.
 //!
-//! tonic's encoder would copy each frame, into a buffer that keeps the size of the largest one while the stream is open.
-//! So frames are encoded in place, as `Frame` messages that any gRPC server can decode. That happens when the connection asks for
-//! more data; until then, a message shares its entries with the log.
+//! tonic's encoder would copy each frame, into a buffer that keeps the size of the largest one while the
+//! stream is open. So frames are encoded in place, as `Frame` messages that any gRPC server can decode. That
+//! happens when the connection polls for more data; until then, a message shares its entries with the log.
 
 use super::{FRAME_BYTES_MAX, parts};
 use crate::peer::PeerInbox;
@@ -27,11 +27,12 @@ use tonic::{Request, Status, Streaming};
 
 /// Queued messages are added to a batch until it reaches this size.
 const BATCH_BYTES: usize = 32 * 1024;
-/// gRPC's compression flag and message length.
+/// The size of the gRPC message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 /// The protobuf key of `Frame::frame`.
 const FRAME_KEY: u8 = 0x0a;
-/// A frame's length is known only after it is encoded, so its varint is padded to a fixed size.
+/// The size of the frame length varint. It is padded to a fixed size, because the length is known only after
+/// the frame is encoded.
 const LENGTH_BYTES: usize = 4;
 const HEADER_BYTES: usize = PREFIX_BYTES + 1 + LENGTH_BYTES;
 const _: () = assert!(FRAME_BYTES_MAX < 1 << (7 * LENGTH_BYTES));
@@ -39,13 +40,13 @@ const _: () = assert!(FRAME_BYTES_MAX < 1 << (7 * LENGTH_BYTES));
 /// The calls that carry frames.
 #[derive(Clone, Copy, Debug)]
 pub enum FrameCall {
-    /// `Peer/Messages`, which returns when it has ended.
+    /// `Peer/Messages`. The call returns when the stream has ended.
     Log,
-    /// `Control/Open`, which returns when the peer has accepted it.
+    /// `Control/Open`. The call returns when the peer has accepted the stream.
     Control,
 }
 
-/// `None` if the call has ended.
+/// The response stream of a frame call. `None` if the call has ended.
 pub type FrameResponses = Option<Streaming<Done>>;
 
 /// The request body of a frame stream. Each item has whole `Frame` messages with their gRPC prefixes.
@@ -70,7 +71,7 @@ impl fmt::Debug for FrameBatches {
 /// another.
 pub(super) struct Outbox(Arc<Mutex<mpsc::Receiver<PeerMessage>>>);
 
-/// Dropping it ends the request body.
+/// A handle to the request body of a frame stream. Dropping it ends the body.
 pub(super) struct FrameWriter(oneshot::Sender<Infallible>);
 
 impl FrameWriter {
@@ -95,7 +96,7 @@ impl Outbox {
         std::iter::from_fn(|| queue.try_recv().ok()).count()
     }
 
-    /// Returns a body for `Dial::send_frames`. `sent` gets the size of each frame.
+    /// Returns a body for `Dial::send_frames`. `sent` is called with the size of each frame.
     pub(super) fn open(
         &self,
         inbox: &PeerInbox,
@@ -105,7 +106,8 @@ impl Outbox {
         let ((writer, mut writer_dropped), mut messages) = (oneshot::channel(), Vec::new());
         let batches = stream::poll_fn(move |cx| {
             let mut queue = lock(&queue);
-            // Checked under the lock, so that a body that has ended cannot replace its successor's waker.
+            // Check under the lock, so that a finished body cannot overwrite the waker of the next call's
+            // body.
             let mut next = match writer_dropped.poll_unpin(cx) {
                 Poll::Ready(_) => None,
                 Poll::Pending => ready!(queue.poll_recv(cx)),
@@ -168,7 +170,7 @@ fn put_prefix(out: &mut impl BufMut, message_bytes: usize) {
     out.put_u32(u32::try_from(message_bytes).expect("larger frames are split"));
 }
 
-/// The default of `Dial::send_frames`.
+/// The default implementation of `Dial::send_frames`.
 pub(super) async fn send_decoded(
     channel: Channel,
     call: FrameCall,

@@ -1,4 +1,5 @@
-//! Whether the outgoing connection to a peer works. Changes are logged with etcd's messages, which alerts match on.
+//! Tracks whether the outgoing connection to a peer works. Changes are logged with etcd's messages, which
+//! alerts match on.
 
 use crate::line_limit::LineLimit;
 use detcd_engine::ids::MemberId;
@@ -18,7 +19,8 @@ pub(super) struct Link {
     pub(super) peer: MemberId,
     urls: String,
     is_up: AtomicBool,
-    /// The channel for snapshot chunks, to the URL that works, or the reason why none does. It connects on first use.
+    /// The channel for snapshot chunks to the working URL, or the error if no URL works. It connects on first
+    /// use.
     bulk: Mutex<Result<Channel, String>>,
     up_lines: LineLimit,
     down_lines: LineLimit,

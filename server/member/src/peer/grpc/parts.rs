@@ -17,7 +17,7 @@ const MAGIC: &[u8] = b"dtpp";
 const HEADER_BYTES: usize = MAGIC.len() + size_of::<u64>();
 const PART_BYTES: usize = 4 * 1024 * 1024;
 
-/// The messages for one frame. The first has the sender's URLs.
+/// Splits a frame into messages. The first one carries the sender's URLs.
 pub(super) fn split(frame: Vec<u8>, urls: Vec<String>) -> impl Iterator<Item = Frame> {
     split_above(Frame { frame: frame.into(), urls }, FRAME_BYTES_MAX, PART_BYTES)
 }

@@ -1,5 +1,5 @@
-//! Pings between members. A ping proves that a connection reaches the expected member, and measures the round-trip time.
-//! It involves neither the main loop nor the disk.
+//! Pings between members. A ping proves that a connection reaches the expected member, and measures the
+//! round-trip time. It involves neither the main loop nor the disk.
 
 use super::link::cause;
 use super::{Dial, FRAME_BYTES_MAX, PeerService};
@@ -19,12 +19,13 @@ use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
 const PING_INTERVAL_MS: u64 = 1000;
-/// More than an Ethernet frame. A path with a wrong MTU carries heartbeats but no entries, and must count as down.
+/// Padding that makes a ping larger than an Ethernet frame. A path with a wrong MTU carries heartbeats but no
+/// entries, and must be detected as down.
 const PADDING: &[u8] = &[0; 2048];
-/// The first ping of a connection is padded, and then one in this many.
+/// The interval, in pings, between padded pings. The first ping of a connection is padded too.
 const PADDED_EVERY: u64 = 4;
-/// The delays between the redials after a peer closed its connection. An exiting process closes its sockets one by one, so
-/// its listener and its subscription can outlast the connection.
+/// The delays between the redials after a peer closed its connection. An exiting process closes its sockets
+/// one by one, so its listener and its subscription can outlast the connection.
 const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
 
 #[doc(hidden)]
@@ -63,7 +64,8 @@ pub(super) struct Prober {
 impl Prober {
     /// Dials and pings. A TCP handshake proves little, because the kernel completes it for a frozen process.
     pub(super) async fn connect(&self, url: &str) -> io::Result<Channel> {
-        // Before it responds, the peer may look up the names in this member's certificate.
+        // Use the setup timeout, because the peer may resolve the names in this member's certificate before
+        // it responds.
         self.connect_expecting(url, self.dialer.setup_timeout()).await
     }
 
@@ -83,7 +85,8 @@ impl Prober {
         first_success(&*self.inbox.clock, urls.iter().map(|url| self.connect(url)).collect()).await.ok()
     }
 
-    /// Connects to the URL whose connection the peer has just closed. A refusal is evidence that its process is gone.
+    /// Reconnects to a URL whose connection the peer has just closed. `ConnectionRefused` indicates that its
+    /// process has exited.
     pub(super) async fn redial(&self, url: &str) -> io::Result<Channel> {
         let (Prober { inbox, peer, .. }, mut delays_ms) = (self, REDIAL_DELAYS_MS.into_iter());
         loop {
@@ -113,7 +116,8 @@ impl Prober {
             match self.ping(channel, padding, self.dialer.response_timeout()).await {
                 Ok(PingResponse { sighting, .. }) => {
                     self.inbox.metrics.round_trips(self.peer).observe(sent.elapsed().as_secs_f64());
-                    // I36. The peer's earlier pings may have reached this process's predecessor.
+                    // I36: ignore the peer's earlier pings, which may have reached a previous run of this
+                    // member.
                     if let Some(seen) = sighting
                         && seen.answered_ping > *earlier_pings.get_or_insert(seen.sent_pings)
                     {
@@ -132,7 +136,8 @@ impl Prober {
         if let Some(registered) = self.ping_own_urls().await {
             return identity.yields_to(registered.process);
         }
-        // The original may be cut off, or gone. This process therefore only waits, until the peer can dial it.
+        // The original may be partitioned or permanently gone, so a copy does not exit here. It waits until
+        // the peer can dial it.
         let response = self.ping(channel, &[], self.dialer.response_timeout()).await.ok();
         let last_seen = response.and_then(|response| response.sighting?.process);
         let has_branched = last_seen.is_some_and(|process| identity.has_branched_from(process));
@@ -178,7 +183,7 @@ impl Prober {
         tokio::select! {
             biased;
             response = client.ping(Request::new(request)) => match response {
-                // An older release rejects the call, which is a round trip too.
+                // An older release returns `Unimplemented`, which still completes a round trip.
                 Err(status) if status.code() != Code::Unimplemented => Err(io::Error::other(cause(&status))),
                 response => {
                     let response = response.map(Response::into_inner).unwrap_or_default();

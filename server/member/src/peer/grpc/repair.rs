@@ -47,7 +47,7 @@ impl StartingService {
         is_set.notify_one();
     }
 
-    /// Returns once there is data to serve, which never happens in an ordinary start.
+    /// Waits until a `Donor` has been offered, which never happens in an ordinary start.
     pub async fn needed(&self) {
         let (_, is_set) = &*self.0;
         is_set.notified().await;
@@ -68,7 +68,8 @@ impl Repair for StartingService {
     }
 }
 
-/// Without this service, peers would mistake the member for a running one of an older release.
+/// Rejects pings while the member is starting. Without this service, peers would mistake it for a running
+/// member of an older release.
 #[tonic::async_trait]
 impl Probe for StartingService {
     async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
@@ -76,7 +77,7 @@ impl Probe for StartingService {
     }
 }
 
-/// `None` for an applicant, which has no ID yet.
+/// The member ID that the caller claims. `None` for a joining node, which has no ID yet.
 fn claimed_id(request: &FetchRequest) -> Option<MemberId> {
     (!matches!(request.wanted, Some(Wanted::Place(_)))).then_some(MemberId(request.from))
 }
@@ -85,7 +86,7 @@ fn respond(responses: Fetched) -> Response<Responses> {
     Response::new(responses.map_err(|error| Status::unavailable(error.to_string())).boxed())
 }
 
-/// Uses the first of the URLs at which the call is accepted.
+/// Sends a fetch request to the first of the URLs that accepts the call.
 pub(super) fn dial_and_fetch(
     clock: &Arc<dyn Clock>,
     dialer: &Arc<dyn Dial>,

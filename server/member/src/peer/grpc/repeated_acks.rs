@@ -8,7 +8,7 @@ use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
 use detcd_engine::time::Time;
 
-/// Below any practical heartbeat interval, at which a leader retries.
+/// How long repeats are dropped. Shorter than any practical heartbeat interval, at which a leader retries.
 const DROP_MS: u64 = 10;
 
 /// The filter state for one peer.

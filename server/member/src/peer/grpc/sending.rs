@@ -38,7 +38,7 @@ pub(super) struct PeerStream {
 /// Why a stream ended.
 struct Ended {
     cause: String,
-    /// The peer closed or reset the connection. It did not reject the stream or go silent.
+    /// Whether the peer closed or reset the connection, as opposed to rejecting the stream or timing out.
     was_closed: bool,
 }
 
@@ -48,7 +48,8 @@ impl Ended {
             return Ended { cause: "the peer closed the stream".to_owned(), was_closed: true };
         };
         let cause = cause(&status);
-        // A status that the peer sent has no source. hyper's keepalive error has no public type.
+        // A status sent by the peer has no source. Match hyper's keepalive error by text, as it has no public
+        // type.
         Ended { was_closed: status.source().is_some() && !cause.contains("timed out"), cause }
     }
 }
@@ -66,7 +67,7 @@ impl PeerStream {
                     let url = self.urls[index].clone();
                     let ended = self.stream_to(channel, &url).await;
                     was_closed = ended.was_closed;
-                    // A URL that went silent or rejected the stream is tried last.
+                    // Move a URL that timed out or rejected the stream to the end of the list.
                     self.urls.rotate_left(index + usize::from(!was_closed));
                     (url, ended.cause)
                 }
@@ -154,7 +155,8 @@ impl PeerStream {
     }
 }
 
-/// Sends messages to a non-member for a short time: either it becomes a member, or there is little to send.
+/// Sends messages to a non-member for a short time. That suffices, because it either becomes a member or
+/// needs few messages.
 pub(super) async fn stream_to_non_member(
     urls: Vec<String>,
     messages: Outbox,

@@ -115,7 +115,8 @@ fn measured(at: &Arrived, series: &str) -> u64 {
 
 #[tokio::test]
 async fn member_is_reached_at_any_responding_url() {
-    // Without head starts that expire, the choice does not depend on the machine's load.
+    // With this clock, the delay between connection attempts never expires, so the chosen URL does not depend
+    // on the machine's load.
     let (transport, mut told) = transport_by(Arc::new(ShortSleeps), Arc::new(DialPlain));
     let ((first, mut at_first), (second, mut at_second)) = (served(2), served(2));
     transport.set_members(&[member(1, &[DEAD]), member(2, &[DEAD, &served(3).0, &first, &second])]);
@@ -137,7 +138,7 @@ async fn membership_changes_lose_no_messages() {
     let (me, member_2, member_3) = (member(1, &[DEAD]), member(2, &[&url]), member(3, &[DEAD]));
     transport.set_members(&[me.clone(), member_2.clone()]);
     reaches(&transport, &mut other).await;
-    // The messages from before the connection would leave too little room in the inbox.
+    // Drain the messages that were queued before the connection opened, to free capacity in the inbox.
     while number(&mut other).is_some() {}
     transport.send(message(1, 2, u64::MAX));
     eventually("the inbox to drain", || number(&mut other).filter(|number| *number == u64::MAX)).await;
@@ -179,7 +180,7 @@ async fn detach_closes_connections() {
     let (clock, mut rest) = (RealClock::start(), Vec::new());
     tokio::select! {
         biased;
-        // Reset or closed.
+        // The read ends when the connection is reset or closed.
         _ = connection.read_to_end(&mut rest) => {}
         () = clock.sleep_until(PATIENCE) => panic!("timed out waiting for the connection to close"),
     }
@@ -204,7 +205,7 @@ async fn snapshot_chunks_use_the_url_that_works_or_fail_with_the_cause() {
     }
 }
 
-/// For example, a removed member that has not yet learned of its removal.
+/// A non-member can be, for example, a removed member that has not yet learned of its removal.
 #[tokio::test]
 async fn non_member_is_reached_at_announced_urls() {
     let (transport, _told) = transport();
@@ -277,7 +278,7 @@ async fn ping_from_peer_ends_backoff() {
     assert!(in_time(attempts.recv()).await.is_some());
 }
 
-/// Fails with these errors in order, and then repeats the last one.
+/// A dialer that fails with these errors in order, and then repeats the last one.
 #[derive(Debug)]
 struct Failing(Mutex<Vec<io::ErrorKind>>);
 
@@ -341,7 +342,7 @@ async fn dials_to_non_members_are_limited_and_deduplicated() {
     assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "only one slot was freed");
 }
 
-/// Accepts the log's stream and never reads it.
+/// A peer service that accepts the log stream and never reads it.
 struct Stalled;
 
 #[tonic::async_trait]

@@ -11,12 +11,13 @@
 //!                 log task: rename, sync the directory ─▶ then record the installation in the WAL
 //! ```
 //!
-//! The file is renamed only after the engine accepts it, and is valid at startup only if the WAL records it. After a
-//! crash before that record, the next start removes the file. A deposed leader may keep sending alongside its
-//! successor, so the higher term wins, and within a term the higher index. If each sender's chunks restarted the
-//! transfer, neither snapshot would complete.
+//! The file is renamed only after the engine accepts it, and is valid at startup only if the WAL records it.
+//! After a crash before that record, the next start removes the file. A deposed leader may keep sending
+//! alongside the new leader, so the higher term wins, and within a term the higher index. If each sender's
+//! chunks restarted the transfer, neither snapshot would complete.
 //!
-//! A snapshot builds a second index. If the two do not fit in memory, the member restarts and fetches the state without its own.
+//! A snapshot builds a second index. If the two do not fit in memory, the member restarts and fetches the
+//! state without loading its own index.
 
 use super::restarts::Restarts;
 use crate::clock::Clock;
@@ -50,11 +51,12 @@ pub(super) const IDLE_TIMEOUT_MS: u64 = 60_000;
 /// live sender retries after 5 s.
 pub(super) const PREEMPTIBLE_AFTER_MS: u64 = 10_000;
 
-/// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this plus the
-/// resume revision. Earlier releases respond with their usual offset, which is smaller.
+/// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this
+/// plus the resume revision. Earlier releases respond with their usual offset, which is smaller.
 pub(super) const RESUME_OFFSET: u64 = 1 << 63;
 
-/// A smaller chunk is decoded in less time than a round trip takes.
+/// The minimum size of a chunk that is acknowledged before it is decoded. A smaller one decodes in less than
+/// a round trip.
 const PIPELINED_BYTES_MIN: usize = 128 * 1024;
 
 /// The temporary name of the manifest.
@@ -70,7 +72,7 @@ pub(crate) struct ReceiverConfig {
     pub(crate) store: Arc<ValueStore>,
     /// The size limit for a snapshot.
     pub(crate) bytes_max: u64,
-    /// `None` if nothing would restart the member after it exits.
+    /// The policy for restarting to free memory. `None` if nothing would restart the member after it exits.
     pub(crate) restarts: Option<Restarts>,
     /// Queries to the main loop.
     pub(crate) queries: mpsc::Sender<Query>,
@@ -102,7 +104,7 @@ struct Incoming {
     /// The sender's term when it announced the snapshot.
     term: u64,
     meta: SnapshotMeta,
-    /// For the manifest.
+    /// The writer of the manifest file.
     file: SnapshotWriter,
     import: Import,
     resume_revision: i64,
@@ -243,7 +245,7 @@ impl Receiver {
             )
             .into());
         }
-        // I18
+        // I18: the engine must admit a new snapshot before any of it is stored.
         if !arrives {
             self.request_admission(&message).await?;
             if self.config.restarts.as_mut().is_some_and(|restarts| restarts.declines_snapshot(now)) {
@@ -263,7 +265,8 @@ impl Receiver {
             return Ok(incoming.received_bytes);
         }
         if incoming.resume_revision > 0 && !incoming.is_resuming {
-            // An earlier release sends all values, and the disk may have no room for two copies.
+            // A sender on an earlier release resends all values. Discard the saved ones, because the disk may
+            // not fit two copies.
             self.config.store.forget_received();
             (incoming.import, incoming.resume_revision) = self.config.store.resume_import().await;
         }
@@ -281,8 +284,9 @@ impl Receiver {
         Ok(offset)
     }
 
-    /// Gives the engine two empty appends that the leader could have sent. The first lets it detect another history (I29).
-    /// Raft responds to the second with the commit index, from which the leader continues.
+    /// Declines a snapshot by passing the engine two empty appends on the leader's behalf. The first lets the
+    /// engine detect a conflicting history (I29). Raft responds to the second with the commit index, from
+    /// which the leader resumes replication.
     fn report_commit_index(&self, announcement: &PeerMessage, term: u64, meta: &SnapshotMeta) {
         probe!("snapshot_declined_after_fetch");
         for (index, log_term) in [(meta.index, meta.term), (0, 0)] {
@@ -349,7 +353,7 @@ impl Receiver {
         Ok(Ok(()))
     }
 
-    /// Requests a restart if the new index needs the memory of the old one.
+    /// Requests a restart if the new index does not fit in memory alongside the old one.
     async fn check_memory(&mut self) -> Result<(), ChunkError> {
         let ReceiverConfig { disk, dir, clock, restarts, .. } = &self.config;
         let may_restart = restarts.as_ref().is_some_and(|restarts| restarts.are_allowed(clock.now()));

@@ -35,7 +35,7 @@ fn announcement(term: u64, meta: SnapshotMeta) -> PeerMessage {
     PeerMessage { from: MemberId(7), from_incarnation: Incarnation(1), to, to_incarnation: None, body }
 }
 
-/// A gauge that is set only while the engine decides on a snapshot.
+/// The gauge that is 1 while a received snapshot is being applied.
 const APPLIES: &str = "etcd_server_snapshot_apply_in_progress_total";
 
 /// Stands in for the engine: admits every snapshot, and installs or rejects it according to `takes`.
@@ -219,7 +219,7 @@ async fn newer_snapshot_supersedes_older() {
     }
 }
 
-/// The sender of the newer snapshot may have crashed.
+/// An idle transfer must be replaceable, because the sender of the newer snapshot may have crashed.
 #[tokio::test]
 async fn idle_transfer_does_not_block_others() {
     let mut receiving = Receiving::starting();

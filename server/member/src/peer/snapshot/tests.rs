@@ -45,7 +45,7 @@ struct FaultyTransport {
 struct Received {
     bytes: Vec<u8>,
     is_whole: bool,
-    /// When each piece was sent.
+    /// When each chunk was sent.
     sent_at: Vec<Time>,
 }
 
@@ -149,7 +149,8 @@ async fn transfer_is_aborted_if_unacknowledged_or_rejected() {
         let (has_arrived, received, _) = sent(&lost).await;
         let at = &received.sent_at;
         assert_eq!((has_arrived, at.len()), (false, 1 + ATTEMPTS_MAX as usize), "{fate:?}");
-        // The receiver's timeouts exceed both each wait and their total.
+        // Each retry delay is below the receiver's preemption timeout, and their sum is below its idle
+        // timeout.
         let waits = at.windows(2).skip(1).map(|two| two[1].ms_since(two[0]));
         assert!(waits.clone().all(|ms| (RETRY_MS..PREEMPTIBLE_AFTER_MS).contains(&ms)), "{at:?}");
         assert!(waits.sum::<u64>() < IDLE_TIMEOUT_MS, "{at:?}");
