@@ -38,8 +38,8 @@ impl Auth {
         }
     }
 
-    /// Requires user `root` with role `root`, so that auth can be disabled again. It does not increment the
-    /// revision, because no decision for an authenticated caller depends on an earlier one.
+    /// Enables auth. Requires user `root` with role `root`, so that auth can be disabled again. The auth
+    /// revision is not incremented, because no user, role or permission changes.
     fn enable(&mut self) -> Result<(), RequestError> {
         if self.enabled {
             return Ok(());

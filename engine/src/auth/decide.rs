@@ -13,7 +13,7 @@ pub enum Asked<'a> {
     Read(&'a KeyRange),
     /// Write or delete these keys.
     Write(&'a KeyRange),
-    /// Manage users, roles, members, alarms, compactions or maintenance. Only administrators may.
+    /// Manage users, roles, members, alarms, compactions or maintenance. Allowed only for administrators.
     Administer,
     /// An action that every existing user may perform, regardless of its permissions.
     BeSomebody,
@@ -50,7 +50,8 @@ impl Auth {
                 }
                 user.is_some_and(|user| is_root || self.covers(user, asked, range))
             }
-            // As in etcd, these ignore the caller's auth revision, and check the user's current roles.
+            // As in etcd, the following checks ignore the caller's auth revision and use the user's current
+            // roles.
             Asked::Administer => is_root || self.is_known(user)?,
             Asked::BeSomebody => user.is_some(),
             Asked::SeeUser(name) => is_root || name == identity.name || self.is_known(user)?,

@@ -1,6 +1,6 @@
 //! The key ranges that permissions cover, merged into sorted spans that neither overlap nor touch.
 //!
-//! A single key is the span up to its successor, which is the key with a zero byte appended. As in etcd,
+//! A single key is the span from that key up to the same key with a zero byte appended. As in etcd,
 //! permissions for two adjacent keys therefore cover the range of both.
 
 use crate::key_range::KeyRange;
@@ -94,7 +94,7 @@ impl Spans {
         span.end.is_past(key).then_some(&span.end)
     }
 
-    /// Whether a span starts below `end` and extends past `start`. For empty ranges, in which `end <= start`.
+    /// Whether a span starts below `end` and extends past `start`. Used for empty ranges (`end <= start`).
     pub(super) fn any_surrounds(&self, start: &[u8], end: &[u8]) -> bool {
         let after = self.0.partition_point(|span| span.start.as_ref() < end);
         after.checked_sub(1).and_then(|at| self.0.get(at)).is_some_and(|span| span.end.is_past(start))

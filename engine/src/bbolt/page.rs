@@ -105,7 +105,7 @@ pub(super) fn put_header(out: &mut Vec<u8>, header: Header) {
     out.put_u32_field(header.overflow);
 }
 
-/// `bytes` must be at least as long as a header.
+/// Decodes a page header. `bytes` must be at least `HEADER_BYTES` long.
 pub(super) fn header(bytes: &[u8]) -> Header {
     Header {
         page: u64_at(bytes, 0),

@@ -5,7 +5,7 @@
 use super::page::{BUCKET, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Meta, header, kind, u32_at, u64_at};
 use std::fmt;
 
-/// A tree this deep would have more leaves than any disk has bytes.
+/// The maximum tree depth. A deeper tree would have more leaves than any disk has bytes.
 const LEVELS_MAX: usize = 32;
 /// The maximum size of a page with its overflow pages. The largest value fits.
 const PAGE_BYTES_MAX: u64 = crate::command::UNIT_BYTES_MAX as u64;
@@ -188,7 +188,8 @@ impl<S: Source> Reader<S> {
         Ok(value)
     }
 
-    /// A cycle of branch pages fails once `pages_left` is exhausted.
+    /// Returns the ID and bytes of the leaf page that may contain `key`. A cycle of branch pages fails once
+    /// `pages_left` is exhausted.
     fn find_leaf(&mut self, root: &Root, key: &[u8]) -> Result<(u64, Vec<u8>), ReadError<S::Error>> {
         let mut page = match root {
             Root::Page(page) => *page,

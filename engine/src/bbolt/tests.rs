@@ -205,8 +205,8 @@ fn newer_meta_is_used_and_validated() {
     }
 }
 
-/// The declared length is large enough, as with a sparse file. Reading beyond the first pages would panic
-/// here.
+/// Checks that an oversized page is rejected before it is read. The declared file length is large enough, as
+/// with a sparse file, but the buffer has only the first pages, so reading the page would panic.
 #[test]
 fn page_above_2_gib_is_rejected_unread() {
     let page_count = 1 << 21;

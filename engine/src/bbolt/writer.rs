@@ -17,12 +17,12 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Only counts pages, so the entries' values are not needed.
+    /// Creates an allocator that only counts pages, and so does not need the entries' values.
     pub fn counted() -> Pages {
         Pages { next: 2, out: None }
     }
 
-    /// Writes pages to a buffer; see `take`.
+    /// Creates an allocator that writes pages to a buffer; see `take`.
     pub fn written() -> Pages {
         Pages { next: 2, out: Some(Vec::new()) }
     }

@@ -103,7 +103,8 @@ fn decode_command(from: &mut Decoder) -> Result<Command, DecodeError> {
     })
 }
 
-/// The receiving member has already chosen an ID and raised the TTL, so neither may be 0.
+/// Decodes a lease grant. The proposing member has already chosen an ID and raised the TTL to the minimum, so
+/// the ID must be nonzero and the TTL positive.
 fn decode_grant(from: &mut Decoder) -> Result<Command, DecodeError> {
     let id = LeaseId(from.i64("lease id")?);
     let ttl_secs = from.i64("lease ttl")?;

@@ -85,7 +85,8 @@ fn put_size_hint(put: &PutRequest) -> usize {
     put.key.len() + if let PutValue::Set(value) = &put.value { value.len() } else { 0 }
 }
 
-/// Enough for a typical compare-and-swap, whose value would be copied again if the buffer grew.
+/// Estimates the encoded size of a transaction. The estimate covers a typical compare-and-swap, so that its
+/// value is not copied again by a reallocation.
 fn txn_size_hint(txn: &Txn) -> usize {
     let of_op = |op: &TxnOp| if let TxnOp::Put(put) = op { put_size_hint(put) } else { 0 };
     512 + txn.success.iter().chain(&txn.failure).map(of_op).sum::<usize>()
@@ -188,7 +189,8 @@ fn put_remaining(out: &mut BytesMut, grant: Grant, remaining_secs: Option<i64>) 
 pub(crate) fn put_alarm(out: &mut impl Encode, alarm: Alarm) {
     out.put_u8_field(match alarm.kind {
         AlarmKind::NoSpace => 1,
-        // An earlier release must reject a gate rather than mistake it for an alarm that no other member has.
+        // The cutover gate is encoded as an alarm with its own code, so that an earlier release rejects it
+        // instead of mistaking it for a CORRUPT alarm that no other member has.
         AlarmKind::Corrupt if Gate::of_alarm(alarm).is_some() => 3,
         AlarmKind::Corrupt => 2,
     });

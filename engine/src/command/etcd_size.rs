@@ -5,11 +5,11 @@ use crate::key_range::KeyRange;
 use crate::request::{CompareOperand, PutLease, PutRequest, PutValue, Txn, TxnOp};
 use prost::encoding::encoded_len_varint as varint;
 
-/// The request ID in the header is a varint of usually 9 or 10 bytes.
+/// The size assumed for the request ID in the header, a varint that usually takes 9 or 10 bytes.
 const ID_FIELD_BYTES: usize = 10;
 
-/// Returns `None` for commands other than key writes. Small options are not counted, so the result is never
-/// much above etcd's figure and may be slightly below.
+/// Estimates the size of the command in etcd's encoding. Returns `None` for commands other than key writes.
+/// Small options are not counted, so the result is never much above etcd's figure and may be slightly below.
 pub(crate) fn etcd_size(Proposal { caller, command, .. }: &Proposal) -> Option<usize> {
     let request = match command {
         Command::Put(request) => put(request),

@@ -115,7 +115,7 @@ fn auth_commands() -> Vec<Command> {
     commands
 }
 
-/// An anonymous caller takes one byte.
+/// Checks that every kind of caller round-trips. An anonymous caller takes one byte.
 #[test]
 fn every_caller_survives_its_encoding() {
     let identity = Identity { name: "alice".to_owned(), auth_revision: u64::MAX };
@@ -147,7 +147,7 @@ fn every_command_survives_its_encoding() {
     }
 }
 
-/// A size hint that is too small causes a reallocation and a copy.
+/// Checks that size hints are accurate. A hint that is too small causes a reallocation and a copy.
 #[test]
 fn size_hint_fits_large_commands_closely() {
     let grant = |number| Grant { lease: LeaseId(1), number };

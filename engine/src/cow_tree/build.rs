@@ -5,7 +5,7 @@ use super::{CowTree, Item};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// A tree under construction: the finished leaves, and the items of the last one.
+/// Builds a tree from sorted items. Holds the finished leaves and the items of the current leaf.
 pub(crate) struct Builder<T: Item> {
     leaves: Vec<Part<T>>,
     items: Vec<T>,

@@ -73,8 +73,8 @@ impl<T: Item> CowTree<T> {
     }
 }
 
-/// `last` is whether this is the rightmost node of its level. An append to such a node does not split it in
-/// half, because ascending inserts would otherwise leave every node half empty.
+/// Inserts an item under `node`. `last` is whether it is the rightmost node of its level. An append to such a
+/// node does not split it in half, because ascending inserts would otherwise leave every node half empty.
 fn insert_into<T: Item>(node: &mut Arc<Node<T>>, item: T, added: T::Summary, last: bool) -> Inserted<T> {
     match Arc::make_mut(node) {
         Node::Leaf(items) => insert_into_leaf(items, item, last),
@@ -104,7 +104,7 @@ fn insert_into<T: Item>(node: &mut Arc<Node<T>>, item: T, added: T::Summary, las
 }
 
 fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserted<T> {
-    // The history and the write buffer only append.
+    // Fast path for appends, which are the only inserts into the history and the write buffer.
     let found = match last && items.last().is_none_or(|other| other.compare(item.key()).is_lt()) {
         true => Err(items.len()),
         false => find(items, item.key()),
@@ -166,7 +166,7 @@ fn insert_child<T: Item>(
     Inserted::Split(between, Arc::new(Node::Inner(Box::new(right))))
 }
 
-/// Returns the result of `change`, and the item's summary before and after.
+/// Applies `change` to the item with `key`. Returns its result, and the item's summary before and after.
 fn modify_in<T: Item, R>(
     node: &mut Arc<Node<T>>,
     key: T::Key<'_>,
@@ -190,14 +190,15 @@ fn modify_in<T: Item, R>(
     }
 }
 
-/// Returns the total summary of the changed items before and after.
+/// Applies `change` to the items with `keys`. Returns their total summary before and after.
 fn modify_each_in<T: Item>(
     node: &mut Arc<Node<T>>,
     mut keys: &[T::Key<'_>],
     change: &mut impl FnMut(&mut T),
 ) -> (T::Summary, T::Summary) {
     let (mut before, mut after) = <(T::Summary, T::Summary)>::default();
-    // Prefetch all items, so that their cache misses overlap. For a single key, a binary search reads fewer.
+    // Prefetch all items, so that their cache misses overlap. Skip this for a single key, because a binary
+    // search reads fewer items.
     if keys.len() > 1 {
         std::hint::black_box(node.summary());
     }

@@ -7,7 +7,7 @@ use super::Item;
 use std::cmp::Ordering;
 use std::hint::black_box;
 
-/// The first round reads one element in this many, and the second the rest of one group.
+/// The group size. The first round reads one element per group, and the second reads the rest of one group.
 const STRIDE: usize = 8;
 
 /// Like `slice::partition_point`. `touch` reads from the memory that `is_before` needs.

@@ -10,9 +10,9 @@ use super::key_bucket::checksum;
 use crate::mvcc::{Position, Version, View};
 use std::cmp::Reverse;
 
-/// The whole hash is computed at once if the store has at most this many keys.
+/// The whole hash is computed eagerly if the store has at most this many keys.
 const EAGER_KEYS: u64 = 4096;
-/// The hash is also computed at once if the compaction removes more than one in this many keys, which
+/// The hash is also computed eagerly if the compaction removes more than about one in this many keys, which
 /// amortizes the cost.
 const KEYS_PER_REMOVAL: u64 = 16;
 
@@ -21,7 +21,7 @@ const KEYS_PER_REMOVAL: u64 = 16;
 pub struct Compaction {
     previous: i64,
     revision: i64,
-    /// `None` if it is computed on request.
+    /// The hash, or `None` if it is computed on request.
     hash: Option<KvHash>,
     changes: Checksum,
     /// The versions up to `previous` that the changes superseded. `None` if there were too many to keep.
@@ -29,13 +29,13 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// The hash, if it was computed at once.
+    /// The hash, if it was computed eagerly.
     pub fn hash(&self) -> Option<KvHash> {
         self.hash
     }
 
-    /// Starts to compute the hash. `None` unless `later` has each compaction between this one and the view's,
-    /// in order.
+    /// Starts computing the hash. Returns `None` unless `later` contains, in order, every compaction after
+    /// this one up to the view's compacted revision.
     pub fn begin_hash<'a>(
         &self,
         view: &View,
@@ -67,7 +67,7 @@ pub struct CompactionScan {
 }
 
 impl CompactionScan {
-    /// `before` is the store before its compaction to `revision`, which must be positive.
+    /// Starts a scan. `before` is the store before its compaction to `revision`, which must be positive.
     pub fn begin(before: View, revision: i64) -> CompactionScan {
         let (previous, keys) = (before.compacted_revision(), before.keys_at(revision));
         let found = Compaction {
@@ -78,12 +78,12 @@ impl CompactionScan {
             removed: Some(Vec::new()),
         };
         let removed_max = (EAGER_KEYS + keys / KEYS_PER_REMOVAL) as usize;
-        // This includes an empty store, which etcd treats as a special case.
+        // An empty store, which etcd treats as a special case, also counts as small.
         let is_small = keys <= EAGER_KEYS;
         CompactionScan { before, is_small, eager: None, next: (previous + 1, 0), removed_max, found }
     }
 
-    /// Examines at most this many versions. Returns false once nothing is left.
+    /// Examines at most `versions_max` versions. Returns false once the scan is complete.
     pub fn step(&mut self, versions_max: usize) -> bool {
         let (found, mut scratch) = (&mut self.found, Vec::new());
         if let Some(eager) = self.eager.as_mut() {

@@ -29,7 +29,7 @@ fn leases_per_step() -> usize {
 pub struct Export {
     state: StateView,
     pass: Pass,
-    /// Known once the pages are counted.
+    /// The result of the counting pass, or `None` until that pass has finished.
     counted: Option<Counted>,
     damage: Option<MemoryDamage>,
     is_begun: bool,
@@ -176,7 +176,8 @@ impl Pass {
         None
     }
 
-    /// Counting pages needs only the lengths of values.
+    /// Whether the next version's value must be loaded first. Always false in the counting pass, which needs
+    /// only the lengths of values.
     fn needs_value(&self) -> bool {
         self.recount.is_none() && self.found.as_slice().first().is_some_and(|record| !record.is_loaded())
     }

@@ -51,7 +51,7 @@ pub struct Contents {
     applied_index: u64,
     /// The number of members in the source cluster.
     members: usize,
-    /// `None` if `versions` hold their values.
+    /// Assigns addresses to the values. `None` if the records in `versions` hold their values.
     pager: Option<FilePager>,
 }
 
@@ -64,7 +64,7 @@ impl Contents {
         Contents::read_with(file, None)
     }
 
-    /// Like `read`, but leaves the values in the file. The state needs value files, written from
+    /// Like `read`, but leaves the values in the file. The caller must write them to value files, using
     /// `value_pass`.
     ///
     /// # Errors
@@ -271,7 +271,7 @@ impl Contents {
             *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
         }
         leases.sort_unstable_by_key(|lease| lease.id);
-        // etcd has no grant numbers.
+        // etcd has no grant numbers, so assign them in ID order.
         let grants = leases.len() as u64;
         for (number, lease) in (1..).zip(&mut leases) {
             lease.grant_number = number;

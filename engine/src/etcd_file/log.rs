@@ -3,9 +3,10 @@
 //!
 //! ```text
 //!   file      frame ...  then zeros, or nothing
-//!   frame     length of the record (7 bytes, little endian), 0x80 + length of the padding or 0 (1 byte), record, padding
+//!   frame     length of the record (7 bytes, little endian), 0x80 + length of the padding or 0 (1 byte),
+//!             record, padding
 //!   record    protobuf: kind, checksum, data
-//!   checksum  CRC32C of the data of all records up to and with this one, over all files
+//!   checksum  CRC32C of the data of all records up to and including this one, across all files
 //! ```
 
 use super::protobuf::{RaftEntry, WalMetadata, WalRecord, decode};
@@ -91,7 +92,7 @@ impl EtcdLog {
             ENTRY => {
                 // A new leader's entry has no data.
                 if let RaftEntry { kind, index, data: Some(data) } = decode(&data)? {
-                    // The other entry types are membership changes.
+                    // Type 0 is a normal entry. The other types are membership changes.
                     if kind == 0 {
                         self.newest_request = self.newest_request.max(index);
                     }

@@ -76,7 +76,7 @@ fn members(state: &StateView) -> Vec<Entry> {
     members.collect()
 }
 
-/// Only the IDs are significant.
+/// The entries for removed members. Only the keys, which are the member IDs, are significant.
 fn removed(state: &StateView) -> Vec<Entry> {
     let removed = state.removed.iter().map(|id| (format!("{:x}", id.0).into_bytes(), b"removed".to_vec()));
     removed.collect()

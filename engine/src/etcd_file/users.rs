@@ -86,7 +86,8 @@ impl ReadUsers {
     pub(super) fn user(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let User { password_hash, roles, options, .. } = protobuf::decode(value)?;
         let roles = roles.iter().map(|role| text("role of a user", role)).collect::<Result<_, _>>()?;
-        // The hash is also empty after a change to the empty password, but such a user can get a new one.
+        // Check the option rather than the hash. The hash is also empty after a change to the empty password,
+        // and such a user may still set a new password.
         let has_password = options.is_none_or(|options| !options.no_password);
         let password = has_password.then(|| Secret::new(Bytes::from(password_hash)));
         self.users.push(StoredUser { name: text("user", key)?, password, roles });

@@ -87,8 +87,8 @@ pub(super) fn lease_response(
     }
 }
 
-/// Every new error needs a code here, and codes are never reused. Earlier releases defined 19 and 26 but
-/// never sent them.
+/// Returns the wire code of an error. Every new error needs a code here, and codes are never reused. Earlier
+/// releases defined 19 and 26 but never sent them.
 pub(super) fn error_code(error: RequestError) -> u8 {
     match error {
         RequestError::EmptyKey => 1,

@@ -1,5 +1,5 @@
-//! The keys attached to each lease, in copy-on-write trees: cloning the table, counting a lease's keys and
-//! detaching all of them take no time in proportion to the number of keys.
+//! The keys attached to each lease, in copy-on-write trees. The cost of cloning the table, counting a lease's
+//! keys or detaching all of them does not depend on the number of keys.
 
 use crate::cow_tree::{CowTree, Item};
 use crate::ids::LeaseId;
@@ -100,7 +100,7 @@ impl Item for Entry {
 pub(super) struct Attachments(CowTree<Entry>);
 
 impl Attachments {
-    /// `None` if the lease has no keys.
+    /// The keys attached to a lease, or `None` if it has none.
     pub(super) fn get(&self, id: LeaseId) -> Option<&LeaseKeys> {
         self.0.get(id).map(|entry| &entry.keys)
     }

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The delay before a rejected expiry (during a CORRUPT alarm) is proposed again. It matches etcd's interval.
 const RETRY_AFTER_MS: u64 = 3_000;
-/// How soon a due lease whose keepalive is waiting is checked again.
+/// The delay before rechecking a due lease that has a pending keepalive.
 const POSTPONE_MS: u64 = 100;
 
 /// The deadlines of all leases. Empty and inactive unless this member is the leader.
@@ -52,7 +52,7 @@ struct Deadline {
     /// The lease's key in `ends`. Invariant: it is not after `end_at` unless the lease is expiring, and it is
     /// `None` only while the expiry is proposed but not applied.
     end_queued_at: Option<Time>,
-    /// The holder is late when this much time is left.
+    /// The remaining time at which a renewal counts as late, and the first checkpoint is due.
     late_ms: u64,
     /// When the next checkpoint is due.
     checkpoint_at: Time,
@@ -62,10 +62,10 @@ struct Deadline {
     is_expiring: bool,
     /// Whether a remaining TTL has been replicated, or returned by `take_checkpoints`.
     is_recorded: bool,
-    /// Whether clearing the remaining TTL was proposed. A checkpoint would follow that in the log and undo
-    /// it.
+    /// Whether clearing the remaining TTL was proposed. Checkpoints are suspended meanwhile, because one
+    /// would follow the clear in the log and undo it.
     is_clearing: bool,
-    /// Whether the standby has extended the lease beyond its TTL.
+    /// Whether the lease was extended beyond its TTL during a migration (see `engine::standby`).
     is_held: bool,
 }
 
@@ -196,7 +196,8 @@ impl Deadlines {
         due
     }
 
-    /// Extends the due leases that the standby holds by another TTL.
+    /// Extends by another TTL each due lease for which `holds` is true. This keeps leases from expiring
+    /// during a migration (see `engine::standby`).
     pub(crate) fn hold_due(&mut self, now: Time, holds: impl Fn(LeaseId) -> bool) {
         for (_, id) in self.ends.iter().take_while(|(at, _)| *at <= now).filter(|(_, id)| holds(*id)) {
             let deadline = self.leases.get_mut(id).expect("a queued lease has a deadline");
@@ -207,7 +208,7 @@ impl Deadlines {
         }
     }
 
-    /// Gives a lease that was held beyond its TTL a full TTL, in which its holder can renew it.
+    /// Resets a lease that `hold_due` extended to its full TTL, so that its client has time to renew it.
     pub(crate) fn release(&mut self, id: LeaseId, now: Time) {
         let Some(deadline) = self.leases.get_mut(&id).filter(|deadline| deadline.is_held) else { return };
         (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), false);

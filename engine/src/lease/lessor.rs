@@ -126,8 +126,9 @@ impl Lessor {
         Ok(Lessor { chunks: Arc::new(chunks), len, grants, hash, attached: Attachments::default() })
     }
 
-    /// Creates a lease. Fails with `LeaseExists` if the ID is taken. Before proposing, the receiving member
-    /// has replaced ID 0, raised a TTL that is too small, and rejected one that is too large.
+    /// Creates a lease. Fails with `LeaseExists` if the ID is taken. The proposing member has already
+    /// replaced ID 0 and raised a TTL that is too small. Apply rejects a TTL that is too large before calling
+    /// this.
     pub fn grant(&mut self, id: LeaseId, ttl_secs: i64) -> Result<Grant, RequestError> {
         assert!(id.0 != 0 && ttl_secs > 0, "granting lease {} with a TTL of {ttl_secs} s", id.0);
         if self.contains(id) {
@@ -200,7 +201,7 @@ impl Lessor {
         self.attached(id).into_iter().flat_map(|keys| keys.iter_from(&[]))
     }
 
-    /// `None` if the lease has no keys.
+    /// The keys attached to a lease, or `None` if it has none.
     pub(crate) fn attached(&self, id: LeaseId) -> Option<&LeaseKeys> {
         self.attached.get(id)
     }
@@ -212,7 +213,7 @@ impl Lessor {
         });
     }
 
-    /// Gives a lease the number of this grant, if it exists.
+    /// Sets the grant number of `grant.lease` to `grant.number`, if that lease exists.
     pub(crate) fn renumber(&mut self, grant: Grant) {
         if self.contains(grant.lease) && grant.number > 0 {
             self.grants = self.grants.max(grant.number);

@@ -201,7 +201,8 @@ fn invalid_ttls_are_rejected() {
     assert!(!lease(0, None) && !lease(10, Some(0)) && !lease(10, Some(11)));
 }
 
-/// The delay leaves a heartbeat or two for in-flight renewals to reach the new leader.
+/// Checks that a new leader delays its first checkpoints, so that in-flight renewals have a heartbeat or two
+/// to reach it.
 #[test]
 fn new_leader_delays_and_batches_checkpoints() {
     let first_checkpoint_ms = |election_timeout_ms| {

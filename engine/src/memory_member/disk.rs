@@ -22,9 +22,9 @@ pub struct MemoryDisk {
     log: Vec<u8>,
     chain: Chain,
     tail: LogTail,
-    /// Keyed by index. They are manifests if `files` is set.
+    /// Snapshot files by index. They are manifests if `files` is set.
     snapshots: BTreeMap<u64, Vec<u8>>,
-    /// `None` for a resident store.
+    /// The value files and index runs. `None` if the store keeps all values in memory.
     pub(super) files: Option<MemoryFiles>,
     pub(super) evidence: Evidence,
 }

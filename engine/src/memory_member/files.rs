@@ -12,7 +12,7 @@ use crate::storage::{
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A member wrote all of these files itself, so any error in reading them is a bug, and panics.
+/// The in-memory files of one member. The member wrote all of them, so a read error is a bug, and panics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryFiles {
     pub(crate) files: BTreeMap<u64, Bytes>,
@@ -42,7 +42,7 @@ impl MemoryFiles {
         missing.finish()
     }
 
-    /// `bytes` are the concatenated values of the stubs in `records`.
+    /// Writes value files. `bytes` are the concatenated values of the stubs in `records`.
     fn write_values(&mut self, records: &[RecordRef], mut bytes: Vec<u8>) -> Vec<ValueFile> {
         if bytes.is_empty() {
             return Vec::new();

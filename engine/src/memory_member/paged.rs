@@ -33,8 +33,8 @@ impl MemoryMember {
         !self.loads.is_empty() || !self.compares.is_empty()
     }
 
-    /// Completes the oldest slice of compares, or else the oldest read of values for apply. Returns false if
-    /// there is none.
+    /// Runs one slice of the oldest pending compare evaluation, or else completes the oldest value load for
+    /// apply. Returns false if neither is pending.
     pub fn finish_load(&mut self, now: Time) -> bool {
         if let Some((id, mut evaluation)) = self.compares.pop_front() {
             if let Some(missing) = evaluation.advance() {

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 pub(crate) struct Buffered {
     /// The record as stored in the index.
     pub(crate) indexed: RecordRef,
-    /// `None` unless `indexed` is a stub.
+    /// The record with its value. `None` unless `indexed` is a stub.
     pub(crate) loaded: Option<RecordRef>,
 }
 
@@ -32,12 +32,12 @@ impl Item for Buffered {
     fn summary(&self) {}
 }
 
-/// Cheap to clone.
+/// A write buffer, ordered by position. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Buffer {
     versions: CowTree<Buffered>,
-    /// The position of the oldest buffered version. Avoids a search for older versions, which most reads
-    /// need.
+    /// The position of the oldest buffered version. Most reads are for older versions, and use this to skip
+    /// the search.
     first: Option<Position>,
     pub(crate) size_bytes: u64,
     /// The sum of the versions' hashes, which a flush checks.

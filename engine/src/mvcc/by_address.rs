@@ -12,7 +12,7 @@ use std::ops::Range;
 /// Scanning pauses once this many versions are ready.
 const READY_VERSIONS: usize = 1024;
 
-/// The part of the index that one step scans.
+/// The number of index bytes that one step scans.
 fn step_bytes() -> u64 {
     tunable!(StorageChunkBytes, 512 * 1024)
 }

@@ -13,7 +13,7 @@ use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Enough samples to predict the size of a pass within a few percent.
+/// The number of samples per pass, which is enough to predict the size of a pass within a few percent.
 const SAMPLES_PER_PASS: usize = 1024;
 
 /// Yields the retained versions of a view in revision order.
@@ -32,7 +32,7 @@ pub(crate) struct InOrder<T> {
     stage: Stage<T>,
 }
 
-/// The second argument is scratch space.
+/// Builds the item for a version. The second argument is scratch space.
 type ItemOf<T> = fn(&Version<'_>, &mut Vec<u8>) -> T;
 
 /// Selects the versions to yield.
@@ -308,7 +308,8 @@ mod tests {
         }
     }
 
-    /// Making an item is the main cost, and each pass scans the whole index.
+    /// Checks the number of passes and of items built. Building an item is the main cost, and each pass scans
+    /// the whole index.
     #[test]
     fn passes_are_nearly_full_and_make_each_item_once() {
         thread_local!(static MADE: Cell<usize> = const { Cell::new(0) });

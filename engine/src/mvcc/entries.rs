@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!   entry   shared key bytes, suffix length, body length | key suffix | body
-//!   body    mod revision, sub revision, version, age, lease, tagged value length | value, or address and digest
+//!   body    mod revision, sub revision, version, age, lease, tagged value length
+//!           | value, or address and digest
 //! ```
 //!
-//! Numbers are varints. The body's length lets a search or a copy pass over it without decoding it.
+//! Numbers are varints. The body's length lets a search or a copy skip the body without decoding it.
 
 use super::record::{Digest, External, Position, RecordHeader};
 use super::varint::{put_varint, varint};
@@ -87,7 +88,7 @@ pub(super) fn put_body(out: &mut Vec<u8>, version: &Version<'_>) {
     }
 }
 
-/// `None` if the body is invalid.
+/// Decodes an entry's body. Returns `None` if it is invalid.
 #[inline(always)]
 pub(super) fn decode<'a>(key: &'a [u8], mut body: &'a [u8]) -> Option<Version<'a>> {
     let from = &mut body;
@@ -144,7 +145,7 @@ pub(crate) fn for_each_entry(
     Ok(())
 }
 
-/// Reads entries in order. It starts before the first.
+/// A cursor over encoded entries, initially positioned before the first.
 #[derive(Debug, Default)]
 pub(super) struct EntryCursor<B> {
     bytes: B,
@@ -163,7 +164,7 @@ impl<B: AsRef<[u8]>> EntryCursor<B> {
         self.body.end < self.bytes.as_ref().len()
     }
 
-    /// `None` if the next entry is missing or invalid.
+    /// Moves to the next entry. Returns `None` if it is missing or invalid.
     #[inline(always)]
     pub(super) fn advance(&mut self) -> Option<()> {
         let bytes = self.bytes.as_ref();

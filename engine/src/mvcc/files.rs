@@ -14,7 +14,7 @@ impl FileId {
         FileId(Arc::new(number))
     }
 
-    /// Unique within a data directory.
+    /// The file number, which is unique within a data directory.
     pub fn number(&self) -> u64 {
         *self.0
     }
@@ -25,7 +25,8 @@ impl FileId {
     }
 }
 
-/// Values with consecutive addresses, from `offset` in a file up to the next extent's.
+/// A range of values with consecutive addresses. It starts at `offset` in a file and ends at the next
+/// extent's offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) address: u64,
@@ -36,13 +37,14 @@ pub(crate) struct Extent {
 #[derive(Debug, PartialEq, Eq)]
 pub struct ValueFile {
     pub(crate) id: FileId,
-    /// Never empty. A file has more than one only if dead values were removed from it.
+    /// The file's extents; never empty. There is more than one only if dead values were removed from the
+    /// file.
     pub(crate) extents: Vec<Extent>,
     pub(crate) data_bytes: u64,
 }
 
 impl ValueFile {
-    /// Unique within a data directory.
+    /// The file number, which is unique within a data directory.
     pub fn number(&self) -> u64 {
         self.id.number()
     }
@@ -73,11 +75,12 @@ pub struct IndexRun {
 /// The part of a paged store that changes only at checkpoints.
 #[derive(Clone, Default)]
 pub(crate) struct Files {
-    /// Shared by all states that descend from one snapshot. Addresses are meaningless outside a lineage.
+    /// An identity token shared by all states that descend from one snapshot. Addresses are meaningful only
+    /// among those states.
     pub(crate) lineage: Arc<()>,
     /// Write buffers that are waiting to be flushed, oldest first.
     pub(crate) sealed: Vec<Buffer>,
-    /// In address order, with disjoint spans.
+    /// The value files in address order, with disjoint spans.
     pub(crate) values: Vec<Arc<ValueFile>>,
     /// Together, the runs hold every flushed version that is retained, and some that are compacted. Oldest
     /// first, because a run's lease changes apply to the leases of the runs before it.
@@ -89,7 +92,7 @@ pub(crate) struct Files {
 pub(crate) struct FileChanges {
     pub(crate) lineage: Arc<()>,
     pub(crate) flushed_buffers: usize,
-    /// File numbers, sorted.
+    /// The numbers of the replaced files, sorted.
     pub(crate) removed: Vec<u64>,
     pub(crate) values: Vec<Arc<ValueFile>>,
     pub(crate) run: Option<IndexRun>,

@@ -5,11 +5,11 @@ use super::record::RecordRef;
 use super::version::Version;
 use super::view::{View, kept};
 
-/// Between two calls it holds only the view and a key.
+/// A resumable cursor. Between calls it holds only the view and the next key.
 #[derive(Clone, Debug)]
 pub(crate) struct KeptVersions {
     view: View,
-    /// `None` at the end.
+    /// The next key to visit, or `None` at the end.
     next_key: Option<Vec<u8>>,
 }
 
@@ -24,7 +24,7 @@ impl KeptVersions {
         self.next_key.is_none()
     }
 
-    /// Visits the versions of the next keys, until it has passed `keys_max` keys or about `resident_bytes`.
+    /// Visits the versions of the next keys. Stops after `keys_max` keys or about `resident_bytes` bytes.
     pub(crate) fn visit(
         &mut self,
         keys_max: usize,

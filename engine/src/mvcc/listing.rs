@@ -67,14 +67,14 @@ impl View {
         self.listing_bytes_until(&later.request, later.end, scans)
     }
 
-    /// Takes O(log n).
+    /// Estimates the memory of a range's result as of `end`, in O(log n).
     fn listing_bytes_until(&self, request: &RangeRequest, end: End, scans: bool) -> ListingBytes {
         if request.count_only || scans && request.target == SortTarget::Key {
             return ListingBytes::default();
         }
         // Each later change may have deleted a key of the range.
         let keys = self.live_count(&request.range) + end.map_or(0, |end| self.changes_from(end));
-        // Other records are shared with the index.
+        // Only packed keys need new records. All other records are shared with the index.
         let packed = self.index.packed.size_around(&request.range);
         let unpacked_bytes = (packed.entry_bytes / packed.keys.max(1)) + RECORD_BYTES;
         let of = |records_max: usize, place_bytes: u64| {

@@ -6,7 +6,7 @@
 use super::version::Version;
 use super::view::View;
 
-/// A pass may always keep this many versions, and holds up to twice as many: about 16 MB.
+/// The lower bound of `unpacked_max`. A pass holds up to twice this many versions, which take about 16 MB.
 const VERSIONS_MIN: usize = 1 << 16;
 const PASSES_MAX: u64 = 32;
 
@@ -21,15 +21,15 @@ impl View {
 #[derive(Clone, Debug)]
 pub(super) struct Lowest<O, T> {
     from: O,
-    /// Versions from here on are left for the next pass.
+    /// The exclusive upper bound of this pass. Later versions are left for the next pass.
     until: Option<O>,
     kept: Vec<(O, T)>,
     kept_max: usize,
 }
 
 impl<O: Copy + Ord, T> Lowest<O, T> {
-    /// A pass that finds more than twice `kept_max` versions ends before `until`, and discards the excess
-    /// items.
+    /// Creates a pass over `from..until`. If it collects twice `kept_max` versions, it lowers `until` and
+    /// discards the excess items.
     pub(super) fn new(from: O, until: Option<O>, kept_max: usize) -> Lowest<O, T> {
         Lowest { from, until, kept: Vec::new(), kept_max }
     }
@@ -47,7 +47,8 @@ impl<O: Copy + Ord, T> Lowest<O, T> {
     /// Adds an item. The caller must check `wants` first.
     pub(super) fn add(&mut self, order: O, version: &Version<'_>, item: T) {
         self.kept.push((order, item));
-        // An unpacked version shares its record with the index, so it needs little extra memory.
+        // Enforce the limit only for packed versions. Any other version shares its record with the index, so
+        // it needs little extra memory.
         if version.record.is_none() && self.kept.len() >= 2 * self.kept_max {
             let (_, first_left, _) = self.kept.select_nth_unstable_by_key(self.kept_max, |(order, _)| *order);
             self.until = Some(first_left.0);

@@ -18,8 +18,8 @@ fn batch_bytes() -> u64 {
     128 * tunable!(PackedBlockBytes, 64 * 1024_usize) as u64
 }
 
-/// As large as a block of packed keys, so that the allocator can reuse a merged chunk for one. Larger chunks
-/// of one batch share their pages, which would all be freed only at the end of the merge.
+/// The size of a chunk. It matches a block of packed keys, so that the allocator can reuse a merged chunk for
+/// a block. Larger chunks of one batch would share pages, which would be freed only at the end of the merge.
 fn chunk_bytes() -> usize {
     tunable!(PackedBlockBytes, 1920)
 }
@@ -30,7 +30,7 @@ pub(crate) fn sort_by_key(records: &mut [RecordRef]) {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Merge {
-    /// Each is a list of chunks of entries.
+    /// The sorted sequences, each a list of chunks of encoded entries.
     sequences: Vec<Vec<Bytes>>,
     unsorted: Vec<RecordRef>,
     unsorted_bytes: u64,
@@ -133,7 +133,7 @@ impl Sequence {
     }
 }
 
-/// Reversed, so that the heap yields the smallest version.
+/// The order is reversed, so that the max-heap yields the smallest version.
 impl Ord for Sequence {
     fn cmp(&self, other: &Sequence) -> Ordering {
         let position = |sequence: &Sequence| decode_head(sequence.cursor.body());

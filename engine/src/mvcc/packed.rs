@@ -12,7 +12,8 @@ use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
 use triomphe::ThinArc;
 
-/// A larger value stays in its record, because each read of a packed key copies it.
+/// The largest value that is packed. A larger one stays in its record, because each read of a packed key
+/// copies its value.
 const VALUE_BYTES_MAX: usize = 64;
 /// The size of a block's header and of its slot in the tree.
 const BLOCK_OVERHEAD_BYTES: u64 = 80;
@@ -52,11 +53,11 @@ impl Summary for PackedSize {
 struct BlockHeader {
     count: usize,
     entry_bytes: usize,
-    /// Filled only by `PackedKeys::records_from`.
+    /// A cache of the unpacked records, filled only by `PackedKeys::records_from`.
     records: OnceLock<Box<[RecordRef]>>,
 }
 
-/// Never empty.
+/// An immutable block of prefix-compressed entries. Never empty.
 #[derive(Clone)]
 struct Block(ThinArc<BlockHeader, u8>);
 
@@ -109,7 +110,7 @@ impl<'a> Cursor<'a> {
         cursor
     }
 
-    /// `None` at the end.
+    /// The current key, or `None` at the end.
     pub(super) fn key(&self) -> Option<&[u8]> {
         (!self.is_at_end).then(|| self.entries.key())
     }
@@ -119,7 +120,7 @@ impl<'a> Cursor<'a> {
         self.entries.version().expect(CORRUPT)
     }
 
-    /// Cheaper than `version`.
+    /// The current version's position. Cheaper than decoding it with `version`.
     #[inline]
     pub(super) fn position(&self) -> Position {
         decode_head(self.entries.body()).expect(CORRUPT).0
@@ -168,7 +169,7 @@ impl Iterator for Cursor<'_> {
 /// Splits entries, which must be in key order, into blocks.
 pub(super) struct BlockWriter {
     entries: EntryWriter,
-    /// A block ends once it has this size.
+    /// The size at which a block is finished.
     target_bytes: usize,
     entry_bytes: usize,
     blocks: Vec<Block>,
@@ -209,7 +210,7 @@ impl BlockWriter {
         }
     }
 
-    /// `resident_bytes` is the total over all pushed versions.
+    /// Builds the tree. `resident_bytes` is the total over all pushed versions.
     pub(super) fn finish(mut self, resident_bytes: u64) -> PackedKeys {
         self.end_block();
         let mut tree = Builder::default();
@@ -218,7 +219,7 @@ impl BlockWriter {
     }
 }
 
-/// Cheap to clone.
+/// The tree of packed keys. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct PackedKeys {
     blocks: CowTree<Block>,
@@ -287,7 +288,8 @@ impl PackedKeys {
             .map(move |block| (block.cursor().position(), blocks * block.0.header.header.count))
     }
 
-    /// For the released API, which returns references. The records stay in memory until their block changes.
+    /// Iterates over the records from `key` on, for the public API that returns references. The unpacked
+    /// records stay in memory until their block changes.
     pub(super) fn records_from(&self, key: &[u8]) -> impl Iterator<Item = &RecordRef> + use<'_> {
         let start = key.to_vec();
         self.blocks_from(key)

@@ -22,8 +22,8 @@ pub struct Received {
 }
 
 impl Received {
-    /// The values before this revision need not be sent again. Values nearly always arrive in revision order.
-    /// If one turns out to be missing, the snapshot is rejected.
+    /// The revision from which a new transfer must send values. This assumes that values arrived in revision
+    /// order, which is nearly always true. If an earlier value is missing, the snapshot is rejected.
     pub fn resume_revision(&self) -> i64 {
         self.values.iter().map(|value| value.position.0).fold(0, i64::max)
     }
@@ -35,7 +35,7 @@ impl Received {
 }
 
 pub(crate) struct Pager {
-    /// Sorted by position.
+    /// The values from interrupted transfers, sorted by position.
     received: Vec<ReceivedValue>,
     values: Values,
     stubs: Vec<RecordRef>,
@@ -82,7 +82,8 @@ impl Pager {
         (std::mem::take(&mut self.stubs), std::mem::take(&mut self.bytes))
     }
 
-    /// Pass the manifest's `next_address` if the files come from a manifest.
+    /// Builds the store's `Values` from these files. Pass the manifest's `next_address` if the files come
+    /// from a manifest.
     pub(crate) fn finish(
         self,
         values: Vec<ValueFile>,

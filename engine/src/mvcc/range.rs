@@ -13,12 +13,13 @@ use super::view::{End, View};
 use crate::key_range::KeyRange;
 use std::cmp::Ordering;
 
-/// A sort compares each value with about a dozen others, so this many bytes of a value cost as much as one
-/// key visit.
+/// The number of value bytes whose sorting costs as much as visiting one key. A sort compares each value with
+/// about a dozen others.
 const SORTED_BYTES_PER_VISIT: usize = 64;
 /// The cost of a reverse step, which searches from the root, in forward steps.
 const REVERSE_STEP_COST: u64 = 8;
-/// Keeps a small limit from causing a sort for every few keys.
+/// The minimum number of records collected between sorts, so that a small limit does not cause a sort every
+/// few keys.
 const SORT_BATCH_MIN: usize = 16;
 
 impl View {

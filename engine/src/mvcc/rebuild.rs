@@ -11,8 +11,8 @@ use super::version::Version;
 use crate::cow_tree::Summary;
 use crate::ids::LeaseId;
 
-/// Revisions from here on are rejected, so that the additions below cannot overflow. No real store reaches
-/// this limit.
+/// The exclusive upper bound on revisions, so that the additions below cannot overflow. No real store reaches
+/// it.
 const REVISION_LIMIT: i64 = 1 << 62;
 
 /// How to handle versions that the compaction should have discarded.
@@ -86,7 +86,8 @@ struct StoreBuilder {
     rebuilt: Rebuilt,
     forgotten: Forgotten,
     index: IndexBuilder,
-    /// Each position is stored inline, because reading it from the record is a cache miss.
+    /// The changes with their positions. The position is stored inline, because reading it from the record is
+    /// a cache miss.
     changes: Vec<(Position, Change)>,
     /// The key of the last version added.
     key: Vec<u8>,

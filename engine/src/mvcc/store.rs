@@ -13,7 +13,8 @@ use crate::cow_tree::Summary;
 use std::fmt;
 use std::sync::Arc;
 
-/// Packing examines all recent keys, so it starts once there is one swept change for this many of them.
+/// Packing starts once the sweep has freed one change per this many recent keys. This amortizes its cost,
+/// because packing examines all recent keys.
 const KEYS_PER_SWEPT_CHANGE: u64 = 8;
 
 /// Every version of every key since the last compaction.
@@ -117,8 +118,8 @@ impl Store {
         self.kept.bytes
     }
 
-    /// The versions that a compaction at this revision would keep, and those of them that count towards the
-    /// quota and the memory budget.
+    /// Returns two totals: the versions that a compaction at `revision` would keep, and the subset that
+    /// counts towards the quota and the memory budget.
     ///
     /// The tombstones of the compacted revision do not count. Only a later compaction removes them, and that
     /// needs a later revision, so they must not prevent writes.
@@ -205,7 +206,8 @@ impl Store {
         self.sweep_slice(most) || was_sweeping && self.pack_slice(most)
     }
 
-    /// Packs in key order, because packing each key as the sweep passes it takes a dozen cache misses.
+    /// Packs up to `keys_max` keys in key order. Packing each key as the sweep reaches it would cost a dozen
+    /// cache misses per key.
     fn pack_slice(&mut self, keys_max: usize) -> bool {
         self.start_packing_if_due();
         if let Some(start) = &self.packing {
@@ -246,8 +248,8 @@ impl Store {
                 self.current.history.drop_change(position);
                 self.swept += 1;
             } else if change.previous.as_ref().filter(forgotten).is_some() {
-                // After a large delete, the changes of the compacted revision would keep all deleted keys in
-                // memory.
+                // Drop the reference to the previous version. Otherwise, after a large delete, the changes of
+                // the compacted revision would keep all deleted keys in memory.
                 self.current.history.forget_previous(position);
             }
             position.1 += 1;

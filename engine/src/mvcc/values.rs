@@ -15,7 +15,7 @@ const INLINE_BYTES_MAX: usize = 28;
 /// The values of one view. Cheap to clone. It keeps the view's files on disk, but not its index in memory.
 #[derive(Clone, Default)]
 pub struct Values {
-    /// `None` for a resident store.
+    /// The store's files. `None` if the store keeps all values in memory.
     pub(crate) files: Option<Arc<Files>>,
     pub(crate) active: Buffer,
     pub(crate) next_address: u64,
@@ -106,7 +106,7 @@ impl Values {
         self.files.is_some()
     }
 
-    /// The record to put in the index, which takes the next address if it is a stub.
+    /// Returns the record to put in the index. If that is a stub, it is assigned the next address.
     pub(crate) fn indexed(&mut self, record: &RecordRef) -> RecordRef {
         if !self.is_paged() || record.value().len() <= tunable!(InlineValueBytes, INLINE_BYTES_MAX) {
             return record.clone();
@@ -197,7 +197,7 @@ impl Values {
         }
     }
 
-    /// Returns false if the update does not apply to these files.
+    /// Applies an update to the file list. Returns false if the update does not apply to these files.
     pub(crate) fn update(&mut self, update: FileChanges) -> bool {
         let Some(files) = &mut self.files else { return false };
         let is_applied = Arc::make_mut(files).apply(update);

@@ -9,10 +9,10 @@ use twox_hash::XxHash3_128;
 pub(crate) struct Version<'a> {
     pub(crate) header: RecordHeader,
     pub(crate) key: &'a [u8],
-    /// Empty for a stub.
+    /// The value, which is empty for a stub.
     pub(crate) value: &'a [u8],
     pub(crate) external: Option<External>,
-    /// `None` if the version is packed.
+    /// The record that this version borrows from, or `None` if the version is packed.
     pub(crate) record: Option<&'a RecordRef>,
 }
 

@@ -59,9 +59,9 @@ impl View {
         self.compacted
     }
 
-    /// The store hash as of an earlier revision, and what it would be if the store were also compacted there.
-    /// `kept` is the store's total. It takes time in proportion to the later changes. `None` if the revision
-    /// is not readable.
+    /// Returns the store hash as of an earlier `revision`, and the hash if the store were also compacted at
+    /// that revision. `kept` is the store's current total. Takes time proportional to the number of later
+    /// changes. Returns `None` if the revision is not readable.
     pub(crate) fn hashes_at(&self, mut kept: super::Total, revision: i64) -> Option<(u128, u128)> {
         if !(self.compacted.max(1)..=self.revision).contains(&revision) {
             return None;

@@ -136,7 +136,7 @@ impl Write<'_> {
     /// Deletes `keys`, which must be sorted and must exist.
     pub(crate) fn delete_live(&mut self, keys: &[&[u8]]) {
         let (mod_revision, first_sub) = self.next_position();
-        // Each key and each record is a cache miss. Independent loads ahead of their use overlap them.
+        // Prefetch the keys and records. Each is a cache miss, and independent loads let the misses overlap.
         black_box(keys.iter().filter(|key| key.last() == Some(&0)).count());
         let tombstone = |(key, sub): (&&[u8], u32)| RecordRef::tombstone(mod_revision, sub, key);
         let tombstones: Vec<RecordRef> = keys.iter().zip(first_sub..).map(tombstone).collect();
@@ -148,7 +148,7 @@ impl Write<'_> {
         }
     }
 
-    /// Nothing else may read or change the store until `Store::resume_write`.
+    /// Suspends the transaction. Nothing else may read or change the store until `Store::resume_write`.
     pub(crate) fn suspend(self) -> SuspendedWrite {
         SuspendedWrite { start: self.start, changes: self.changes }
     }

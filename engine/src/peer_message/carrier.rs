@@ -1,9 +1,9 @@
-//! Maps a [`Message`] to and from the frames that every release knows (docs/data-format.md).
+//! Maps a [`Message`] to and from the frames that every release supports (docs/data-format.md).
 //!
-//! Earlier releases close the connection on an unknown kind of frame. Newer kinds therefore travel as a
-//! `CancelForward` of a boot that cannot exist, which those releases ignore. Its first number is a tag, and
-//! numbers that a later release appends are ignored. A roster travels as a `Forward`, because no commands are
-//! ever forwarded to a witness.
+//! Earlier releases close the connection on an unknown kind of frame. Newer kinds are therefore encoded as a
+//! `CancelForward` with a reserved boot count, which those releases ignore. Its first number is a tag, and
+//! numbers that a later release appends are ignored. `Message::Roster` is encoded as a `Forward`, because no
+//! commands are ever forwarded to a witness.
 
 use super::PeerBody;
 use super::message::{Claim, Message, Probe, Protocol, Report, Standing};
@@ -11,7 +11,7 @@ use crate::history::History;
 use crate::ids::{LeaseId, MemberId};
 use crate::time::Time;
 
-/// No member reaches this boot number.
+/// The boot count that marks a tagged message. No member reaches it.
 const RESERVED_BOOT: u32 = u32::MAX;
 
 const PROBE: u64 = 1;
@@ -119,7 +119,8 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
     })
 }
 
-/// A claim is not a `Message`, because it is also accepted from a sender whose other messages are rejected.
+/// The encoding of `Claim`. It is separate from `Message`, because a claim is accepted even from a sender
+/// whose other messages are rejected.
 impl PeerBody {
     pub(crate) fn claim(claim: &Claim, is_reply: bool) -> PeerBody {
         let head =
@@ -147,7 +148,7 @@ impl PeerBody {
     }
 }
 
-/// For the transport, the simulator and the fuzzers, which see only frames.
+/// Helpers for the transport, the simulator and the fuzzers, which handle only frames.
 #[doc(hidden)]
 impl PeerBody {
     /// Builds a tagged message from raw numbers, without validating them.

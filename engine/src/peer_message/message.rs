@@ -1,4 +1,5 @@
-//! The engine's view of a message. `PeerBody` is released and cannot grow, so newer kinds are defined here.
+//! Peer messages as the engine handles them. `PeerBody` is public API and cannot gain variants, so newer
+//! kinds are defined here.
 
 use super::PeerBody;
 use crate::history::History;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Message {
-    /// A kind that has its own frame.
+    /// A message that has its own frame type.
     Plain(PeerBody),
     Probe(Probe),
     Report(Report),
@@ -17,35 +18,36 @@ pub(crate) enum Message {
         attempt: u64,
         term: u64,
     },
-    /// The sender holds the leases of a restored cluster, except these.
+    /// The sender is keeping the leases of a restored cluster from expiring, except for the listed ones (see
+    /// `engine::standby`).
     StandbyHolding(Vec<LeaseId>),
     StandbyEnded,
     /// For a witness: the chunks of a snapshot that contains only the membership.
     Roster(Vec<Bytes>),
 }
 
-/// The level of messages and rules that a member supports. The cluster version cannot express this, because
-/// it is etcd's version.
+/// The peer protocol level that a member supports. It is separate from the cluster version, which is an etcd
+/// version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Protocol(pub(super) u64);
 
 impl Protocol {
-    /// Release c29e6e2c: all kinds above, witnesses and replacements. Earlier releases send no probes or
-    /// reports.
+    /// The level of release c29e6e2c, which supports all `Message` kinds, witnesses and member replacement.
+    /// Earlier releases send no probes or reports.
     pub(crate) const WITNESS: Protocol = Protocol(1);
-    /// Release 0.1.1: reports name unreachable members.
+    /// The level of release 0.1.1, in which reports list unreachable members.
     pub(crate) const CURRENT: Protocol = Protocol(2);
 }
 
 /// Requests a report. The recipient uses the other fields only if the sender is its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Probe {
-    /// On the sender's clock.
+    /// The send time, on the sender's clock.
     pub(crate) sent_at: Time,
     pub(crate) protocol: Protocol,
     /// Some member still needs the entries after this index.
     pub(crate) needed_after: u64,
-    /// The leader is considering a handover, so the other members should measure their links.
+    /// The leader is considering a leadership transfer, so the other members should measure their links.
     pub(crate) wants_links: bool,
     /// The voters with free disk space do not form a quorum.
     pub(crate) is_quorum_full: bool,
@@ -68,7 +70,7 @@ pub(crate) struct Report {
     pub(crate) is_full: bool,
     /// A disk operation is overdue.
     pub(crate) is_stalled: bool,
-    /// The member recently handed over leadership.
+    /// The member recently transferred its leadership.
     pub(crate) is_in_cooldown: bool,
     /// The member has measured good links to a quorum.
     pub(crate) has_good_links: bool,

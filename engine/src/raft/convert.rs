@@ -7,7 +7,7 @@ use super::{EntryKind, HardState, LogEntry, RaftMessage, RaftMessageKind, Snapsh
 use crate::ids::MemberId;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 
-/// `data` is shared, not copied.
+/// Converts an entry to raft-rs's type. `data` is shared, not copied.
 pub(super) fn entry_into_raft(entry: LogEntry) -> Entry {
     let LogEntry { term, index, kind, data } = entry;
     let entry_type = match kind {
@@ -17,7 +17,7 @@ pub(super) fn entry_into_raft(entry: LogEntry) -> Entry {
     Entry { term, index, entry_type, data, ..Entry::default() }
 }
 
-/// `data` is shared, not copied.
+/// Converts an entry from raft-rs's type. `data` is shared, not copied.
 pub(super) fn entry_from_raft(entry: &Entry) -> LogEntry {
     let kind = match entry.get_entry_type() {
         EntryType::EntryNormal => EntryKind::Commands,

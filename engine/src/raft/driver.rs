@@ -6,9 +6,9 @@
 //! calls any number of methods and then calls [`Driver::take_output`] once, which drains the `Ready` loop:
 //!
 //! ```text
-//!   tick, step, propose, install ──► RawNode ──ready()──► Output.send        leader's appends: at once (thesis 10.2.1)
-//!   read_index, transfer_leader         ▲                 Output.persist     records, then votes and acknowledgements
-//!                                       │                 Output.committed   committed and persisted here: apply
+//!   tick, step, propose, install ──► RawNode ──ready()──► Output.send        sent at once (thesis 10.2.1)
+//!   read_index, transfer_leader         ▲                 Output.persist     records, then votes and acks
+//!                                       │                 Output.committed   persisted entries to apply
 //!   persisted(id) ── on_persist_ready ──┘                 Output.reads       indices that a quorum confirmed
 //! ```
 //!
@@ -66,7 +66,8 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, SnapshotStatus};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Resending more than this at every health check would congest a link that is merely slow.
+/// Limits on the entries that `repeat_transfer` resends. Resending more at every health check would congest a
+/// slow link.
 const RESENT_ENTRIES_MAX: u64 = 64;
 const RESENT_BYTES_MAX: usize = 16 * 1024;
 
@@ -107,25 +108,26 @@ pub struct Driver {
     is_suspended: bool,
     /// Whether the suspension is permanent.
     is_quarantined: bool,
-    /// If `None`, a new leader's first entry is empty.
+    /// Generates the data of a new leader's first entry. If `None`, that entry is empty.
     first_entries: Option<FirstEntries>,
     /// The last term whose first entry this member has filled with an ID.
     identified_term: u64,
-    /// A pre-vote can raise the commit index without raising the term. A leader of an earlier term than the
-    /// pre-vote's sender may lack those entries.
+    /// The lowest leader term that `conflict` checks against the committed entries. A pre-vote can raise the
+    /// commit index without raising the term, and a leader of an earlier term than the pre-vote's sender may
+    /// lack those entries.
     commit_term_min: u64,
-    /// How much longer the election timer waits for slow votes.
+    /// The number of ticks for which the election timer stays paused to wait for slow votes.
     vote_ticks: usize,
-    /// Whether syncing a term has taken more than half an election timeout since there was last a leader.
+    /// Whether persisting a term has taken more than half an election timeout since a leader was last known.
     has_slow_votes: bool,
     /// The first term since the last one with a leader.
     leaderless_term: Option<u64>,
     pinned: Pinned,
     witnesses: Witnesses,
     next_tick_at: Time,
-    /// Ticks up to this time are not late. See `defer_ticks`.
+    /// The time until which ticks are deferred, and do not count as late. See `defer_ticks`.
     deferred_until: Time,
-    /// Ordered by ID.
+    /// The writes that are not yet durable, ordered by ID.
     in_flight: VecDeque<InFlight>,
     last_persist: PersistId,
     /// The latest persisted term. A leader of a newer term must not send anything yet.
@@ -230,7 +232,8 @@ impl Driver {
             return Ok(());
         }
         check_against_state(&self.raw.raft, from, &mut message)?;
-        // A campaigning member is not receiving the leader's messages, so it still counts as missing.
+        // A campaigning member is not receiving the leader's messages, so its vote requests do not count as
+        // contact.
         if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
             self.witnesses.heard(from);
         }

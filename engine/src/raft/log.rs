@@ -23,11 +23,11 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 /// The tail of the log.
 #[derive(Debug)]
 pub(super) struct LogStore {
-    /// Read once, by `RawNode::new`.
+    /// The initial hard state, which only `RawNode::new` reads.
     first_hard_state: HardState,
     /// The index and term that precede the first entry; (0, 0) if nothing was truncated.
     base: (u64, u64),
-    /// Contiguous, starting at `base.0 + 1`.
+    /// The entries in memory: contiguous, starting at `base.0 + 1`.
     entries: VecDeque<Entry>,
     /// The size of `entries`, including overhead.
     bytes: usize,

@@ -1,6 +1,7 @@
 //! The term of every entry of a log, without the entries.
 
-/// Stored as runs, so that the size depends on the number of elections and not on the length of the log.
+/// The terms of a log, run-length encoded so that the size depends on the number of elections rather than on
+/// the length of the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Terms {
     /// The index and term that precede the first entry.

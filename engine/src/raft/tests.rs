@@ -409,7 +409,8 @@ fn recovery_keeps_vote_only_for_its_term() {
     assert_eq!(vote_for_3(3), answer(true));
 }
 
-/// Recovery would reject entries whose term is above the persisted term.
+/// Checks that the snapshot's term is persisted with the first entries. Recovery would reject entries whose
+/// term is above the persisted term.
 #[test]
 fn snapshot_term_is_persisted_with_first_entries() {
     let mut driver = recovered(2);

@@ -219,7 +219,7 @@ pub(super) fn check_against_state(
     let last_index = raft.raft_log.last_index();
     match message.kind {
         RaftMessageKind::Heartbeat => check_heartbeat(raft, from, message),
-        // raft-rs checks these itself, and only responds to those of a stale leader.
+        // raft-rs validates these messages itself. For a stale leader's, it only sends a response.
         RaftMessageKind::Append | RaftMessageKind::Snapshot => Ok(()),
         RaftMessageKind::AppendResponse => check_append_response(raft, from, message, last_index),
         RaftMessageKind::Vote
@@ -231,7 +231,7 @@ pub(super) fn check_against_state(
     }
 }
 
-/// raft-rs commits up to a heartbeat's index without comparing any term.
+/// Validates a heartbeat's commit index, which raft-rs would adopt without comparing terms.
 fn check_heartbeat(
     raft: &Raft<LogStore>,
     from: MemberId,

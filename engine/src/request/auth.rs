@@ -17,7 +17,7 @@ pub enum Caller {
     User(Identity),
 }
 
-/// No cluster reaches this auth revision, so no real credentials have it.
+/// The auth revision that marks a replayed write. No cluster reaches it, so no real credentials have it.
 const REPLAY_AUTH_REVISION: u64 = 0xdecd_6a7e << 32;
 
 impl Caller {

@@ -46,7 +46,7 @@ listed! {
         /// such error.
         #[error("etcdserver: too many keys compared in txn request")]
         TooManyKeysCompared,
-        /// A sort order or target this release does not know.
+        /// An unsupported sort order or target.
         #[error("etcdserver: invalid sort option")]
         InvalidSortOption,
         /// The `client-api-version` metadata is not UTF-8.
@@ -76,10 +76,10 @@ listed! {
         /// Too many commands are waiting to be applied or proposed. The client should retry later.
         #[error("etcdserver: too many requests")]
         TooManyRequests,
-        /// No leader, and the client asked not to wait for one (`hasleader`).
+        /// There is no leader, and the client required one (`hasleader`).
         #[error("etcdserver: no leader")]
         NoLeader,
-        /// Only the leader can do this.
+        /// The request must be sent to the leader.
         #[error("etcdserver: not leader")]
         NotLeader,
         /// The member is stopping.
@@ -142,7 +142,7 @@ listed! {
         /// A downgrade is already in progress.
         #[error("etcdserver: cluster has a downgrade job in progress")]
         DowngradeInProcess,
-        /// An alarm or downgrade request with an action this release does not know.
+        /// An alarm or downgrade request with an unsupported action.
         #[error("etcdserver: unknown method")]
         UnknownMethod,
         /// `auth enable` without a user `root`.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 /// One key's new value and lease.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutRequest {
-    /// Never empty.
+    /// The key, which is never empty.
     pub key: Bytes,
-    /// May be empty.
+    /// The new value, which may be empty.
     pub value: PutValue,
     /// The lease the key will be attached to.
     pub lease: PutLease,
@@ -108,7 +108,7 @@ pub enum CompareResult {
     Less,
     /// Not equal to the operand.
     NotEqual,
-    /// An enum value that this release does not know. It always holds, as in etcd.
+    /// An unrecognized enum value. The compare always holds, as in etcd.
     Always,
 }
 
@@ -126,7 +126,7 @@ pub enum CompareOperand {
     Value(Bytes),
     /// The key's lease ID.
     Lease(i64),
-    /// A target that this release does not know. It compares as equal, as in etcd.
+    /// An unrecognized target. It compares as equal, as in etcd.
     Unknown,
 }
 

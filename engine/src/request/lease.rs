@@ -6,7 +6,7 @@ use bytes::Bytes;
 /// Create a lease.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LeaseGrantRequest {
-    /// Chosen by the client; 0 lets the receiving member choose.
+    /// The lease ID, or 0 to let the receiving member choose one.
     pub id: LeaseId,
     /// The TTL in seconds. The receiving member raises it to at least one and a half election timeouts.
     pub ttl_secs: i64,

@@ -36,14 +36,14 @@ pub struct Reader {
     /// The leases of the index runs.
     flushed_leases: BTreeMap<LeaseId, Lease>,
     records: Merge,
-    /// Excludes the records of the index runs.
+    /// The number of records read, excluding those of the index runs.
     record_count: u64,
     pub(crate) footprint: Footprint,
-    /// `None` if the state is to be resident.
+    /// Assigns addresses to values. `None` if the state keeps all values in memory.
     pager: Option<Pager>,
     files: Option<FileList>,
     end: Option<End>,
-    /// Set by a salvage, which compares the hash itself.
+    /// Whether to skip the state hash check. Set by a salvage, which compares the hash itself.
     skips_hash: bool,
 }
 
@@ -115,7 +115,7 @@ impl Reader {
         Reader { sections, pager: Some(Pager::default()), ..Reader::default() }
     }
 
-    /// Like `paged(false)`, for a snapshot that may omit these values.
+    /// Like `paged(false)`, for a snapshot that may omit the values in `received`.
     #[doc(hidden)]
     pub fn resuming(received: Received) -> Reader {
         Reader { pager: Some(Pager::resume(received)), ..Reader::default() }
@@ -374,7 +374,7 @@ fn read_version(from: &mut Decoder) -> Result<Release, DecodeError> {
     read_release(from)?.ok_or_else(|| from.error("cluster version", "none found"))
 }
 
-/// Auth revisions start at 1, so 0 is invalid.
+/// Reads the auth revision. Revisions start at 1, so 0 is invalid.
 fn read_auth_revision(from: &mut Decoder) -> Result<u64, DecodeError> {
     match read_counter(from, "auth revision")? {
         0 => Err(from.error("auth revision", "expected at least 1, found 0")),

@@ -11,7 +11,7 @@ const PREAMBLE_BYTES: usize = 12;
 /// The kind and length before a payload, and the checksum after it.
 const SECTION_FRAME_BYTES: usize = 9;
 
-/// No real counter reaches this value.
+/// The exclusive upper bound on decoded counters. No real counter reaches it.
 const COUNTER_LIMIT: u64 = 1 << 62;
 
 /// Reads a counter, and rejects values so large that incrementing could overflow.

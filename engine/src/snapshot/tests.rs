@@ -191,7 +191,7 @@ fn assert_same(found: &State, expected: &State) {
     }
 }
 
-/// Reports to operators and to other members are computed from a view.
+/// Checks that a view is immutable. Reports to operators and to other members are computed from views.
 #[test]
 fn view_is_unaffected_by_later_changes() {
     let mut state = small();
@@ -290,7 +290,8 @@ fn many_leases_are_written_in_64_kib_chunks() {
     assert_same(&found, &state);
 }
 
-/// Otherwise everything after a corrupt length would be buffered as part of that section.
+/// Checks that an oversized length is rejected immediately. Otherwise everything after a corrupt length would
+/// be buffered as part of that section.
 #[test]
 fn section_above_2_gib_is_rejected_by_length() {
     for (length, is_refused) in [(2 << 30, false), ((2 << 30) + 1, true), (u32::MAX, true)] {
@@ -335,7 +336,8 @@ fn every_flipped_bit_is_an_error() {
     assert!(!is_damaged(&bytes), "the original bytes");
 }
 
-/// Even with valid checksums, because the next entry, grant or put could overflow the counter.
+/// Checks that a counter near overflow is rejected even if the checksums are valid, because the next entry,
+/// grant or put could overflow it.
 #[test]
 fn counters_near_overflow_are_rejected() {
     let mut state = small();

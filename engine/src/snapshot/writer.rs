@@ -28,12 +28,12 @@ pub struct Writer {
     state: StateView,
     meta: SnapshotMeta,
     is_manifest: bool,
-    /// `None` if the records are written in key order.
+    /// Yields the records in address order. `None` if they are written in key order.
     by_address: Option<ByAddress>,
     next: Next,
     /// The records of the next section, once they are chosen.
     upcoming: Vec<RecordRef>,
-    /// The receiver has the values of the stubs before this revision.
+    /// The revision before which values are omitted, because the receiver already has them.
     resume_revision: i64,
     /// The stubs before `resume_revision` that were chosen along with `upcoming`.
     upcoming_stubs: Vec<RecordRef>,
@@ -132,14 +132,14 @@ impl Writer {
         &mut self.upcoming
     }
 
-    /// Reports memory corruption detected while writing. Call it after the last piece. Readers reject such a
+    /// Reports memory corruption detected while writing. Call it after the last chunk. Readers reject such a
     /// snapshot, so it must not replace an older one.
     pub fn damage(&self) -> Option<MemoryDamage> {
         assert_eq!(self.next, Next::Nothing, "all is written");
         self.state.damage(&self.recount).filter(|_| !self.is_manifest)
     }
 
-    /// The next piece, about 64 KiB; `None` after the last.
+    /// Returns the next chunk of about 64 KiB, or `None` after the last.
     pub fn next_piece(&mut self) -> Option<Vec<u8>> {
         match self.next {
             Next::Header => {

@@ -196,7 +196,7 @@ impl State {
         self.alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
-    /// Returns `None` if the command is suspended.
+    /// Runs or continues a command. Returns `None` if it is suspended.
     fn run(
         &mut self,
         command: &Command,
@@ -323,7 +323,7 @@ impl State {
         }
     }
 
-    /// Returns the alarm that is now active.
+    /// Raises an alarm, or changes the cutover gate if the alarm encodes one. Returns the active alarm.
     fn activate_alarm(&mut self, alarm: Alarm, effect: &mut Effect) -> Alarm {
         if let Some(wanted) = Gate::of_alarm(alarm) {
             self.change_gate(wanted, effect);
@@ -333,7 +333,8 @@ impl State {
         alarm
     }
 
-    /// The holders of leases are moving between clusters, so a new phase gives each lease its full TTL.
+    /// Advances the cutover gate. A phase change resets each lease to its full TTL, because the leases'
+    /// clients are moving between clusters.
     fn change_gate(&mut self, wanted: Gate, effect: &mut Effect) {
         if wanted != self.gate.next(wanted.phase) {
             return;

@@ -75,7 +75,7 @@ impl State {
         txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
     }
 
-    /// Returns `None` if it is suspended.
+    /// Runs or continues a DeleteRange. Returns `None` if it is suspended.
     pub(super) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
@@ -92,7 +92,7 @@ impl State {
         progress.delete.take()
     }
 
-    /// Returns `None` if it is suspended.
+    /// Runs or continues a transaction. Returns `None` if it is suspended.
     pub(super) fn run_txn(
         &mut self,
         txn: &Txn,
@@ -112,7 +112,7 @@ impl State {
         Ok(progress.txn.take())
     }
 
-    /// Returns whether it has finished.
+    /// Runs or continues the expiry of `grants`. Returns whether it has finished.
     pub(super) fn expire(
         &mut self,
         grants: &[Grant],

@@ -7,7 +7,7 @@ use crate::mvcc::{FileChanges, Missing, Need, Provided, ValueFile, Values};
 use crate::txn;
 use std::sync::Arc;
 
-/// Values for later commands of an entry are loaded along with the next command's, up to these limits.
+/// Limits on read-ahead: the values for an entry's later commands are loaded along with the next command's.
 const READ_AHEAD_VALUES: usize = 256;
 const READ_AHEAD_BYTES: usize = 4 * 1024 * 1024;
 

@@ -4,8 +4,8 @@ use super::{State, StateView};
 use crate::membership::InitialCluster;
 
 impl StateView {
-    /// I26: the members and their versions, at the same position of the log. Everything else is as in a new
-    /// cluster.
+    /// I26: returns a state with only the members and their versions, at the same log position. Everything
+    /// else is as in a new cluster.
     #[doc(hidden)]
     #[must_use]
     pub fn for_witness(self) -> StateView {
@@ -16,7 +16,7 @@ impl StateView {
 }
 
 impl State {
-    /// Takes a witness's members and versions from the leader. Returns whether any has changed.
+    /// Replaces a witness's members and versions with the leader's. Returns whether anything changed.
     pub(crate) fn adopt_roster(&mut self, roster: State) -> bool {
         let before = self.hash();
         State {

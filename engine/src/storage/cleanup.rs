@@ -1,7 +1,8 @@
 //! Decides which files to rewrite after compactions, so that disk use follows the size of the state.
 //!
-//! All decisions are made on the view of a checkpoint. What is compacted there is compacted in every later
-//! state, so the results are valid for all of them. Older views and manifests keep the old files.
+//! All decisions are made on the view of a checkpoint. A version that is compacted in that view is compacted
+//! in every later state, so the results are valid for all of them. Older views and manifests keep the old
+//! files.
 
 use super::chunk_bytes;
 use super::run::RunWriter;
@@ -15,10 +16,11 @@ use std::sync::Arc;
 
 /// The number of files allowed beyond what the data needs, before small ones are merged.
 const SMALL_FILES_MAX: u64 = 32;
-/// One cleanup moves at most this many versions, or as many as the store has, which bounds its memory. The
-/// next cleanup continues.
+/// The limit on the versions that one cleanup moves, which bounds its memory. It is raised to the store's
+/// version count if that is larger. The next cleanup moves the rest.
 const MOVED_VERSIONS_MAX: u64 = 2_000_000;
-/// A packed version needs a record while it is moved, which takes as much memory as this many pointers.
+/// The cost of moving a packed version, relative to any other. It needs a temporary record, which takes as
+/// much memory as this many pointers.
 const PACKED_VERSION_COST: u64 = 12;
 /// On a full disk, a file is rewritten once more than `1 / FULL_DISK_GARBAGE_DIVISOR` of it is unreachable.
 const FULL_DISK_GARBAGE_DIVISOR: u64 = 8;
@@ -151,7 +153,7 @@ impl NewIndex {
 struct Usage {
     kept_bytes: u64,
     versions: u64,
-    /// The address after its last kept value.
+    /// The end address of the file's last retained value.
     end: u64,
 }
 
@@ -229,8 +231,8 @@ impl Cleanup {
         None
     }
 
-    /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much
-    /// as is copied, or on a full disk a seventh.
+    /// Selects groups of adjacent files that are sparse, small or corrupt. Rewriting a sparse file frees at
+    /// least half as many bytes as it copies, or a seventh on a full disk.
     fn choose(&self) -> Vec<Range<usize>> {
         let parts = if self.urgency.is_disk_full { FULL_DISK_GARBAGE_DIVISOR } else { 3 };
         let is_sparse = |file: usize| {
@@ -258,7 +260,8 @@ impl Cleanup {
             (moved_versions, group_end) = (moved_versions + versions, end);
             // A file without kept values is not grouped with others, so that it is freed even on a full disk.
             let fits = (group_bytes == 0) == (kept_bytes == 0) && group_bytes + kept_bytes <= self.file_bytes;
-            // A corrupt file stays alone, because its rewrite fails if a value cannot be repaired.
+            // A corrupt file is not grouped with others, because its rewrite fails if a value cannot be
+            // repaired.
             let joins = |group: &Range<usize>| {
                 group.end == file && fits && !is_corrupt(file) && !is_corrupt(group.start)
             };

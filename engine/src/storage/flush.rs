@@ -11,7 +11,8 @@ use crate::mvcc::{FileChanges, FileId, Files, Position, RecordRef, ValueFile, Ve
 use crate::state::{FilesUpdate, MemoryDamage, StateView};
 use std::sync::Arc;
 
-/// Up to this many lease changes are not worth a run of their own, and stay in the manifest.
+/// The maximum number of lease changes that stay in the manifest instead of getting an index run of their
+/// own.
 const MANIFEST_LEASES_MAX: usize = 512;
 
 /// A flush in progress.

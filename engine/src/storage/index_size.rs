@@ -11,24 +11,26 @@ use crate::state::State;
 
 /// The memory of a version in addition to `RecordRef::resident_bytes`.
 pub(super) const VERSION_BYTES: u64 = 56;
-/// A lease with its deadline. Only the leader has deadlines, but any member may become the leader.
+/// The memory of a lease and its deadline. Only the leader has deadlines, but any member may become the
+/// leader.
 pub(super) const LEASE_BYTES: u64 = 320;
 /// The memory of a packed key, excluding the key bytes and any inline value.
 const PACKED_KEY_BYTES: u64 = 45;
-/// Released programs rely on a delete being admitted as if packing saved at least this much of each key.
+/// The minimum saving per packed key that is assumed when admitting a delete. Users of the released API rely
+/// on it.
 const PACKING_SAVES_BYTES_MIN: u64 = 100;
 /// A delete of this many keys is always admitted, so that a full member can be emptied in parts.
 const SMALL_DELETE_KEYS: u64 = 4096;
 
 /// The size of a paged state's index and leases, as it counts towards `Limits::index_bytes`.
 ///
-/// The tombstones of the compacted revision count half, and always leave a quarter of the limit, because only
-/// a compaction after another write removes them.
+/// The tombstones of the compacted revision count at half their size, and for at most three quarters of the
+/// limit, because only a compaction after another write removes them.
 pub fn index_bytes(state: &State, limits: &Limits) -> u64 {
     index_bytes_at(state, limits, state.mvcc.compacted_revision())
 }
 
-/// `index_bytes` after a compaction at this revision, before that has packed any key.
+/// The value of `index_bytes` after a compaction at `revision`, before the compaction has packed any keys.
 pub(crate) fn index_bytes_at(state: &State, limits: &Limits, revision: i64) -> u64 {
     let [all_bytes, charged_bytes] =
         state.mvcc.totals_at(revision).map(|total| charge(state, &total, limits));
@@ -99,16 +101,17 @@ fn packing_saves_bytes(state: &State) -> u64 {
     (resident_bytes + packed.keys * VERSION_BYTES).saturating_sub(packed.memory_bytes)
 }
 
-/// Whether the index is at most half its limit. No charge or delete can more than double the full size, so
-/// callers can then skip the tree lookups on every turn and write.
+/// Whether the index is at most half its limit. Neither `charge` nor a delete can more than double the full
+/// size, so callers can then skip the tree lookups on every write and main loop iteration.
 pub(crate) fn is_small(state: &State, limits: &Limits) -> bool {
     full_index_bytes(state) <= limits.index_bytes / 2
 }
 
-/// The larger of two measures: the memory in use, and the records in proportion to their own limit.
+/// The size charged against the index limit: the larger of the memory in use, and the size of the records
+/// scaled from `Limits::records_bytes` to that limit.
 fn charge(state: &State, total: &Total, limits: &Limits) -> u64 {
     // An expiry cannot be rejected, so a leased key is charged up front for its unpacking and its tombstone.
-    // Its attachment is about as large as either.
+    // Each is estimated as the size of the key's attachment.
     let leased_bytes = state.leases.attachments_bytes();
     let saved_bytes = packing_saves_bytes(state).saturating_sub(leased_bytes);
     let used_bytes = (with_versions(state, total) + leased_bytes).saturating_sub(saved_bytes);

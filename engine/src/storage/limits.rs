@@ -9,14 +9,14 @@ const GIB: u64 = 1024 * MIB;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// A write buffer of this size is flushed. It is also the size of a value file.
+    /// The size at which a write buffer is flushed, which is also the size of a value file.
     pub buffer_bytes: u64,
-    /// Above this `index_bytes`, the member raises NOSPACE.
+    /// The index size above which the member raises NOSPACE.
     pub index_bytes: u64,
-    /// Records of this size also fill the index, which leaves room for the second index that a snapshot
-    /// builds.
+    /// The total record size at which the index also counts as full. This leaves memory for the second index
+    /// that is built when a snapshot is received.
     pub(super) records_bytes: u64,
-    /// A large delete may grow the index to this size.
+    /// The size to which a large delete may grow the index.
     pub(super) index_peak_bytes: u64,
     /// The maximum size of the server's value cache.
     pub cache_bytes: u64,
@@ -24,12 +24,12 @@ pub struct Limits {
     pub log_bytes: u64,
     /// The whole budget.
     pub memory_bytes: u64,
-    /// The disk reserve was sized for buffers of this size when the member started.
+    /// The upper bound on `buffer_bytes`. The disk reserve was sized for it when the member started.
     buffer_bytes_max: u64,
     /// The memory that a work queue may always use, however full the index is.
     #[doc(hidden)]
     pub queue_bytes: u64,
-    /// The minimum capacity of the account for requests and responses.
+    /// The minimum capacity of the memory account, from which requests and responses reserve memory.
     #[doc(hidden)]
     pub account_bytes_min: u64,
     /// The memory that waiting requests, or a single read, may always use.
@@ -37,7 +37,7 @@ pub struct Limits {
     pub guaranteed_bytes: u64,
 }
 
-/// How an account of a certain capacity is divided. The parts overlap, because they are rarely all in use.
+/// The division of the memory account's capacity. The parts overlap, because they are rarely all in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parts {
@@ -62,9 +62,9 @@ impl Limits {
     #[doc(hidden)]
     pub const PEER_QUEUE_BYTES: usize = 64 * MIB as usize;
 
-    /// Divides a member's memory budget. Released programs rely on half of it being available for records.
-    /// The index is full earlier only if it would use the cache's share, the last fifth, or the 64 MiB
-    /// reserved for the program, its connections and the allocator.
+    /// Divides a member's memory budget. Users of the released API rely on half of it being available for
+    /// records. The index fills up earlier only if it would use the cache's share, the last fifth, or the 64
+    /// MiB reserved for the program, its connections and the allocator.
     pub fn of_budget(memory_bytes: u64) -> Limits {
         Limits::with_buffers_up_to(memory_bytes, u64::MAX)
     }
@@ -98,8 +98,8 @@ impl Limits {
         Limits { buffer_bytes_max, ..Limits::with_buffers_up_to(memory_bytes, buffer_bytes_max) }
     }
 
-    /// The memory that the program and an index of this size leave for everything else. A full member must
-    /// still serve the requests that free it, so it is at least a sixteenth of the budget.
+    /// The memory left after the program and an index of `index_bytes`. It is at least a sixteenth of the
+    /// budget, because a full member must still serve the requests that free memory.
     pub fn spare_bytes(&self, index_bytes: u64) -> u64 {
         self.index_peak_bytes.saturating_sub(index_bytes).max(self.queue_bytes)
     }
@@ -109,15 +109,16 @@ impl Limits {
         largest_share(self.spare_bytes(index_bytes))
     }
 
-    /// The capacity of the account. Raft and the write buffers have priority, and never wait for it.
+    /// The capacity of the memory account for requests and responses. Raft and the write buffers have
+    /// priority, and never wait for the account.
     #[doc(hidden)]
     pub fn account_bytes(&self, index_bytes: u64, buffered_bytes: u64) -> u64 {
         let log_bytes = self.log_bytes + buffered_bytes.max(2 * self.buffer_bytes);
         self.spare_bytes(index_bytes).saturating_sub(log_bytes).max(self.account_bytes_min)
     }
 
-    /// The maximum size of the values that one read may hold at once. Released programs rely on the
-    /// guaranteed part, up to 2 GiB.
+    /// The maximum size of the values that one read may hold at once. Users of the released API rely on it
+    /// being at least `guaranteed_bytes`, up to 2 GiB.
     #[doc(hidden)]
     pub fn read_bytes_max(&self, account_bytes: u64) -> u64 {
         largest_share(account_bytes).max(self.guaranteed_bytes.min(2 * GIB))
@@ -137,7 +138,8 @@ impl Default for Limits {
 }
 
 impl Parts {
-    /// Divides at most 3 GiB. More would only lengthen the downstream queues.
+    /// Divides an account's capacity. The parts other than `unreserved_bytes` are computed from at most 3
+    /// GiB, because more would only lengthen the downstream queues.
     pub fn of(account_bytes: u64) -> Parts {
         let shared_bytes = account_bytes.min(3 * GIB);
         Parts {

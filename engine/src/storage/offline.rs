@@ -5,7 +5,8 @@ use crate::mvcc::Missing;
 use crate::raft::LogEntry;
 use crate::state::State;
 
-/// Returns no proposals for an entry that cannot be decoded. The error is reported when it is applied.
+/// Decodes an entry's proposals. Returns none if decoding fails; the error is reported when the entry is
+/// applied.
 fn proposals(entry: &LogEntry) -> Vec<Proposal> {
     decode_entry(entry.data.clone()).unwrap_or_default()
 }

@@ -1,8 +1,8 @@
 //! The layout of a parity file, which restores up to 64 KiB of adjacent pages in each stripe of an index run.
 //!
-//! Members have different runs, and a member needs all of its own to know which keys it has. So if each
-//! member lost one page, none could help another. A parity file is optional, and the run's own checksums
-//! verify what it restores.
+//! Members have different runs, and a member needs all of its runs to determine which keys it has. If each
+//! member lost one page, no member could therefore repair another. A parity file is optional, and the run's
+//! own checksums verify the restored data.
 
 use crate::codec::Encode;
 use bytes::Buf;
@@ -11,7 +11,7 @@ use bytes::Buf;
 pub const HEADER: [u8; 12] = *b"DETCDPAR\x02\0\0\0";
 const HEADER_1: [u8; 12] = *b"DETCDPAR\x01\0\0\0";
 const PAGE_BYTES: usize = 4096;
-/// The pages of a column share one page of parity.
+/// The number of pages in a column. They share one parity page.
 const COLUMN_PAGES: usize = 16;
 
 /// Assigns the pages of a stripe to columns round-robin, so that adjacent pages have different parity pages.

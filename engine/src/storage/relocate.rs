@@ -51,7 +51,7 @@ fn empty(id: FileId, data_bytes: u64, address: u64) -> ValueFile {
 
 struct Search<'a> {
     data: &'a [u8],
-    /// The first extent is empty, and starts at the end address of the previous file.
+    /// The extents found so far. The first is empty, and starts at the end address of the previous file.
     extents: Vec<Extent>,
     /// The end of the last value that was found.
     end: Extent,
@@ -132,7 +132,7 @@ mod tests {
     use crate::mvcc::RecordHeader;
     use crate::random::Random;
 
-    /// The file has values that were removed, values that are compacted, and a few corrupt ones.
+    /// Searches a file that also has removed values, compacted values and a few corrupt ones.
     #[test]
     fn every_intact_value_is_found() {
         for seed in 0..300 {

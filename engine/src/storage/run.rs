@@ -12,7 +12,8 @@ use crate::snapshot::{
 use bytes::{Buf, Bytes};
 use std::vec::IntoIter;
 
-/// No real run is this large, and sums of smaller weights cannot overflow.
+/// The exclusive upper bound on a run's weight, so that sums of weights cannot overflow. No real run reaches
+/// it.
 const WEIGHT_LIMIT: u64 = 1 << 44;
 
 /// The last section's payload and checksum.
@@ -32,7 +33,7 @@ pub(super) struct RunWriter {
     weight_bytes: u64,
     lease_changes: IntoIter<Lease>,
     entries: EntryWriter,
-    /// Takes the place of `entries` in a run of version 1.
+    /// Used instead of `entries` in a version 1 run.
     v1_entries: Option<Vec<u8>>,
 }
 
@@ -54,7 +55,7 @@ impl RunWriter {
         Some(out)
     }
 
-    /// Versions must ascend by key and position.
+    /// Appends a version. Versions must be pushed in ascending order of key and position.
     pub(super) fn push(&mut self, version: &Version<'_>) {
         self.weight_bytes += version.resident_bytes();
         match &mut self.v1_entries {
@@ -85,7 +86,7 @@ impl RunWriter {
         (out, IndexRun { id, weight_bytes: self.weight_bytes })
     }
 
-    /// Empty after the first call.
+    /// Returns the magic number and format version on the first call, and nothing afterwards.
     fn preamble(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         if !std::mem::replace(&mut self.is_begun, true) {

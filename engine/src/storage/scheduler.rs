@@ -4,7 +4,7 @@
 //!
 //! 1. At most one cleanup runs, because each must start from a view that includes the results of the previous
 //!    one.
-//! 2. At most one collection runs.
+//! 2. At most one collection (deletion of unused files) runs.
 //! 3. A cleanup that changed files is followed by a checkpoint. Until then a manifest names the old files, so
 //!    they cannot be deleted.
 
@@ -13,7 +13,7 @@ use crate::time::Time;
 /// The minimum interval between two collections.
 const COLLECT_INTERVAL_MS: u64 = 1000;
 
-/// What a cleanup does after its checkpoint.
+/// The work of the cleanup that follows a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanupPlan {
     /// Rewrites the files that compactions have made sparse, if any.
@@ -60,7 +60,7 @@ impl Scheduler {
         self.cleaning = Cleaning::RunningThenCheckpoint;
     }
 
-    /// Returns whether a checkpoint is needed.
+    /// Ends the running cleanup. Returns whether a checkpoint is needed.
     #[must_use]
     pub(crate) fn end_cleanup(&mut self) -> bool {
         assert_ne!(self.cleaning, Cleaning::Idle, "a cleanup ended that had not begun");
@@ -85,8 +85,8 @@ impl Scheduler {
         Some(unused)
     }
 
-    /// `named` are the files that were kept. Returns whether a checkpoint is needed to replace their
-    /// manifest.
+    /// Ends the running collection. `named` are the files that were kept because a manifest names them.
+    /// Returns whether a checkpoint is needed to replace that manifest.
     #[must_use]
     pub(crate) fn end_collection(&mut self, named: &[u64]) -> bool {
         assert!(self.is_collecting, "a collection ended that had not begun");

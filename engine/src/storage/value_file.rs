@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 const MAGIC: [u8; 8] = *b"DETCDVAL";
 const VERSION: u32 = 1;
-/// No member writes this many bytes, and sums of smaller values cannot overflow.
+/// The exclusive upper bound on addresses and file sizes, so that their sums cannot overflow. No member
+/// writes this many bytes.
 const ADDRESS_LIMIT: u64 = 1 << 62;
 
 /// Tracks the values that are appended to a file, and encodes its footer.

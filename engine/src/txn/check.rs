@@ -26,8 +26,8 @@ pub fn check(txn: Txn, ops_max: usize) -> Result<Txn, RequestError> {
     Ok(txn)
 }
 
-/// False for a branch that deletes nothing and puts distinct keys. One sort is cheaper than merging the keys
-/// of every level.
+/// A fast pre-check for overlapping writes. Returns false if the branch deletes nothing and puts distinct
+/// keys. One sort is cheaper than merging the keys of every nesting level.
 fn may_overlap(branch: &[TxnOp]) -> bool {
     let mut keys = Vec::new();
     if !collect_puts(branch, &mut keys) {
@@ -37,7 +37,7 @@ fn may_overlap(branch: &[TxnOp]) -> bool {
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Returns false at the first delete.
+/// Collects the keys of all puts, including nested ones. Stops and returns false at the first delete.
 fn collect_puts<'a>(ops: &'a [TxnOp], keys: &mut Vec<&'a [u8]>) -> bool {
     ops.iter().all(|op| match op {
         TxnOp::Put(put) => {

@@ -4,13 +4,13 @@ use crate::mvcc::{Need, RecordRef, View};
 use crate::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
 use std::cmp::Ordering;
 
-/// The maximum number of looks that apply spends on the compares of a transaction, including nested ones.
-/// They take a few milliseconds. The leader evaluates costlier compares before it proposes them. Members that
-/// differ in this limit, or in how they count, would diverge.
+/// The maximum cost, in key visits, of a transaction's compares at apply, including nested ones. This much
+/// work takes a few milliseconds. The leader evaluates costlier compares before it proposes them. Members
+/// that differ in this limit, or in how they count, would diverge.
 pub const COMPARE_LOOKS_MAX: u64 = 20_000;
-/// The cost in looks of seeking to the first key of a compare.
+/// The cost of seeking to the first key of a compare, in key visits.
 pub(super) const COMPARE_LOOKS: u64 = 8;
-/// Comparing this many bytes of a value costs one look.
+/// The number of value bytes whose comparison costs as much as one key visit.
 const BYTES_PER_LOOK: usize = 1024;
 
 /// The branch that a transaction takes, and recursively those of the nested transactions on that branch.
@@ -22,7 +22,7 @@ pub(super) struct Path {
 }
 
 impl Path {
-    /// The operations of the chosen branch, each nested transaction with its path.
+    /// The operations of the chosen branch. Each nested transaction is paired with its path.
     pub(super) fn ops<'a>(&'a self, txn: &'a Txn) -> impl Iterator<Item = (&'a TxnOp, Option<&'a Path>)> {
         let branch = if self.succeeded { &txn.success } else { &txn.failure };
         let mut nested = self.nested.iter();
@@ -108,14 +108,14 @@ fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec
     Some(is_any || holds_if_absent(view, compare))
 }
 
-/// The API cannot distinguish an absent value from an empty one, so etcd fails every value compare on a
-/// missing key.
+/// Whether a compare holds for a missing key. A value compare never does, as in etcd, because the API cannot
+/// distinguish an absent value from an empty one.
 pub(super) fn holds_if_absent(view: &View, compare: &Compare) -> bool {
     !matches!(compare.operand, CompareOperand::Value(_))
         && ordering(view, compare, None).is_ok_and(|ordering| holds_for(compare, ordering))
 }
 
-/// The cost of comparing with one key.
+/// The cost of comparing with one record, in key visits.
 pub(super) fn looks(compare: &Compare, record: &RecordRef) -> u64 {
     looks_per_key(compare, record.value_bytes())
 }
@@ -145,7 +145,8 @@ pub(super) fn ordering(view: &View, compare: &Compare, record: Option<&RecordRef
     })
 }
 
-/// Reads at most `operand.len()` bytes of the stored value, which `looks` accounts for.
+/// Compares a stored value with `operand`. Reads at most `operand.len()` bytes of the value, which `looks`
+/// accounts for.
 fn value_ordering(
     view: &View,
     record: &RecordRef,

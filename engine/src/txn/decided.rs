@@ -10,7 +10,8 @@ use crate::request::{
     Compare, CompareOperand, CompareResult, RangeRequest, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 
-/// `may_swap` is whether the member that responds to the client calls `restore_results`.
+/// Rewrites `txn` so that it follows `path`. Set `may_swap` only if the member that responds to the client
+/// calls `restore_results`.
 pub(super) fn decided(txn: &Txn, path: &Path, may_swap: bool) -> Txn {
     let looks = failures(path) * (COMPARE_LOOKS + 1);
     rewritten(txn, path, may_swap && looks > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX))
@@ -20,8 +21,9 @@ fn failures(path: &Path) -> u64 {
     u64::from(!path.succeeded) + path.nested.iter().map(failures).sum::<u64>()
 }
 
-/// The other branch is kept, because permissions and the NOSPACE alarm apply to both. The added compare or
-/// range needs no permission beyond those of the client's compares.
+/// Replaces the compares along `path`. The branch that is not taken is kept, because permissions and the
+/// NOSPACE alarm apply to both. The added compare or range needs no permission beyond those of the client's
+/// compares.
 fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
     let ops = path.ops(txn).map(|op| match op {
         (TxnOp::Txn(nested), Some(path)) => TxnOp::Txn(rewritten(nested, path, swaps)),

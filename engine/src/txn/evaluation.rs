@@ -13,7 +13,7 @@ use crate::mvcc::{Missing, Need, Provided, RecordRef, View};
 use crate::request::{Compare, Txn, TxnOp};
 use bytes::Bytes;
 
-/// One slice takes a few milliseconds.
+/// The work limit of one slice, in key visits. A slice takes a few milliseconds.
 const SLICE_LOOKS: u64 = 100_000;
 /// The maximum size of the values loaded between two slices.
 const SLICE_VALUE_BYTES: usize = 4 * 1024 * 1024;
@@ -29,7 +29,7 @@ fn looks_max(txn: &Txn, view: Option<&View>) -> u64 {
     let of_compare = |compare: &Compare| {
         let keys = match (&compare.range, view) {
             (KeyRange::One(_), _) => 1,
-            // The range may grow until the transaction is applied.
+            // Allow for the range growing before the transaction is applied.
             (range, Some(view)) => 2 * view.live_count(range) + 64,
             (_, None) => u64::MAX,
         };
@@ -57,11 +57,11 @@ pub struct Evaluation {
 #[derive(Debug, Default)]
 struct Progress {
     compares: Vec<Checked>,
-    /// For the nested transactions of the failure branch and of the success branch.
+    /// The progress of the nested transactions, in the failure branch and in the success branch.
     nested: [Vec<Progress>; 2],
 }
 
-/// At `revision`, a compare held for all keys before `stop`.
+/// The progress of one compare: at `revision`, it held for all keys before `stop`.
 #[derive(Debug)]
 struct Checked {
     revision: i64,
@@ -110,7 +110,7 @@ impl Evaluation {
         self.view.values.missing(slice.missing)
     }
 
-    /// Replaces the values of the previous slice.
+    /// Provides the values for the next slice, and drops those of the previous one.
     pub fn provide(&mut self, provided: Provided) {
         self.view.values.trim_provided(0);
         self.view.provide(provided);

@@ -36,7 +36,7 @@ pub(crate) fn begin(
     let mut looks_left = COMPARE_LOOKS_MAX;
     let mut missing = Vec::new();
     let path = compare::speculate(write.current(), txn, &mut looks_left, &mut missing);
-    // Otherwise the result would depend on what this member has in memory.
+    // All compared values must be loaded, or the result would depend on the contents of this member's memory.
     assert!(missing.is_empty(), "the values of {} compares were not provided", missing.len());
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
     probe!("transaction_refused", validate_ops(write, Some(leases), txn, &path).is_err());
@@ -84,8 +84,8 @@ pub(super) fn validate_ops(
     validate_path(source, leases, txn, path, &mut None)
 }
 
-/// `emptied_from` is the lowest start of the open-ended deletes before the current operation. Only those
-/// deletes may overlap a put (see `check`).
+/// Validates the operations on `path`. `emptied_from` is the lowest start of the open-ended deletes before
+/// the current operation. Only those deletes may overlap a put (see `check`).
 fn validate_path<'t>(
     source: &impl Source,
     leases: Option<&Lessor>,
@@ -280,7 +280,8 @@ impl Runner<'_, '_> {
     }
 }
 
-/// Evaluates a range if it fits the budget, and defers it otherwise. The range itself costs one look.
+/// Evaluates a range if it fits the budget, and defers it otherwise. Each range has a fixed cost of one key
+/// visit.
 fn run_range(write: &Write<'_>, range: &RangeRequest, looks_left: &mut u64) -> TxnRange {
     let found = looks_left.checked_sub(1).and_then(|left| {
         *looks_left = left;

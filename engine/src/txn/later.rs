@@ -7,8 +7,8 @@
 use crate::mvcc::{LaterRange, Listing, Need, View};
 use crate::request::{RangeResponse, TxnOpResponse, TxnResponse};
 
-/// The maximum number of looks for all ranges of a transaction during apply, which take under half a
-/// millisecond. The first range that exceeds it and all later ones are deferred.
+/// The maximum cost, in key visits, of all ranges of a transaction during apply. This much work takes under
+/// half a millisecond. The first range that exceeds the limit and all later ones are deferred.
 pub const RANGE_LOOKS_MAX: u64 = 2_000;
 
 /// The result of a range in an applied transaction. It has the same size as `RangeResponse`, so that the list

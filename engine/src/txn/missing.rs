@@ -35,7 +35,8 @@ pub(crate) fn may_miss_values(view: &View, txn: &Txn) -> bool {
         })
 }
 
-/// Ranges that sort by value are not listed: they are deferred if a value is missing.
+/// The values to load before a write transaction is applied. Ranges that sort by value are excluded, because
+/// they are deferred if a value is missing.
 pub(crate) fn missing_for_write(view: &View, txn: &Txn) -> Vec<Need> {
     missing(view, txn, COMPARE_LOOKS_MAX, &|op| match op {
         TxnOp::Put(put) => missing_for_put(view, put).into_iter().collect(),

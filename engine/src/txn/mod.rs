@@ -8,10 +8,9 @@
 //!    that must exist (`validate_ops` in `execute`).
 //! 3. The operations run, each seeing the earlier writes (`execute`). This step cannot fail.
 //!
-//! A member does nothing else while it applies a transaction, so that work is bounded. The leader evaluates
-//! costly compares beforehand (`evaluation`), large ranges are evaluated afterwards (`later`), and deletes
-//! can be suspended (`Execution`). Work is measured in *looks*, where one look is the cost of visiting one
-//! key.
+//! A member does nothing else while it applies a transaction, so that work must be bounded. The leader
+//! evaluates costly compares beforehand (`evaluation`), large ranges are evaluated afterwards (`later`), and
+//! deletes can be suspended (`Execution`). Work is measured in key visits, which identifiers call `looks`.
 //!
 //! `check` runs the validation that needs no store (list sizes, duplicate keys) before the transaction is
 //! proposed.

@@ -22,7 +22,7 @@ pub struct SegmentReader {
     is_last: bool,
     /// The length of the segment.
     length: usize,
-    /// `None` until the header is read.
+    /// The segment's header and the current end of the record chain. `None` until the header is read.
     read: Option<(SegmentHeader, Chain)>,
     records: Vec<LogRecord>,
     synced_bytes: usize,
@@ -61,7 +61,8 @@ impl SegmentReader {
     /// Processes the next bytes of the segment.
     ///
     /// # Errors
-    /// The segment belongs to another member or has another format. No data is ever skipped.
+    /// The header is invalid, belongs to another segment or member, or has another format; or a record with a
+    /// valid checksum cannot be decoded. No data is ever skipped.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), WalError> {
         if self.problem.is_some() {
             self.push_tail(piece);
@@ -75,7 +76,7 @@ impl SegmentReader {
             }
             let header = self.bytes.get(..HEADER_BYTES).unwrap_or(&self.bytes);
             let (header, chain) = read_header(&Bytes::copy_from_slice(header), &self.expected)?;
-            // A segment gets its final name only after its header is durable.
+            // The header is durable, because a segment gets its final name only after the header is synced.
             self.synced_bytes = place(chain.end_offset);
             self.read = Some((header, chain));
         }
@@ -151,7 +152,8 @@ impl SegmentReader {
                     let read = record(content.clone(), offset as u64);
                     let read = read.map_err(|problem| WalError::Record { offset: offset as u64, problem })?;
                     self.records.push(read);
-                    // A later record with a smaller value does not make earlier bytes less durable.
+                    // Take the maximum: bytes stay durable even if a later record has a smaller
+                    // `synced_bytes`.
                     self.synced_bytes = self.synced_bytes.max(place(synced_bytes_of(&content)));
                     *chain = next;
                 }
@@ -297,7 +299,7 @@ pub(super) struct IntactRecord {
     /// The chain that it claims to continue.
     pub(super) start: Chain,
     pub(super) end: Chain,
-    /// Relative to the start of the search.
+    /// The range of the record's body, relative to the start of the search.
     pub(super) body: Range<usize>,
     synced_bytes: u64,
 }
@@ -312,8 +314,8 @@ pub(super) struct IntactRecords<'a> {
 }
 
 impl<'a> IntactRecords<'a> {
-    /// `length` bytes of the segment follow `origin`. `bytes` may omit final zeros, except those of a
-    /// record's header.
+    /// Creates a search over the `length` bytes of the segment that follow `origin`. `bytes` may omit
+    /// trailing zeros, except those of a record's header.
     pub(super) fn new(bytes: &'a [u8], length: usize, origin: Chain) -> IntactRecords<'a> {
         IntactRecords { bytes, length, origin, at: 0, checksums: None }
     }

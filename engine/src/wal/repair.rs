@@ -32,14 +32,14 @@ pub type LogPosition = (u64, u64);
 /// The intact parts of a WAL, and the entries that peers have supplied.
 #[derive(Debug, Default)]
 pub struct Fragments {
-    /// Oldest first. Entries covered by the oldest snapshot are discarded.
+    /// The positions of the snapshots, oldest first. Entries covered by the oldest one are discarded.
     snapshots: Vec<LogPosition>,
     entries: BTreeMap<LogPosition, LinkedEntry>,
     /// Whether to read segments with a corrupt header, whose owner and length cannot be verified. Only a
     /// salvage may set this.
     pub guesses_headers: bool,
     linker: Linker,
-    /// This and `last` are `None` while a corrupt record may have changed them.
+    /// The latest hard state. It and `last` are `None` while a corrupt record may have changed them.
     hard_state: Option<HardState>,
     last: Option<LogPosition>,
     /// The terms of the entries since the last gap, which no unknown record can have replaced.
@@ -68,7 +68,7 @@ impl Fragments {
         Fragments { snapshots, ..Fragments::default() }
     }
 
-    /// The entries up to this index are not needed.
+    /// The index of the oldest snapshot. The entries up to it are not needed.
     pub fn covered_index(&self) -> u64 {
         self.snapshots.first().map_or(0, |(index, _)| *index)
     }
@@ -140,7 +140,7 @@ impl Fragments {
 
     fn note_entry(&mut self, entry: &LogEntry) {
         let Some(previous) = entry.index.checked_sub(1) else { return };
-        // Term 0 is unknown.
+        // Term 0 stands for an unknown term.
         let mut terms = self
             .terms
             .take()
@@ -174,7 +174,7 @@ impl Fragments {
         self.entries.values()
     }
 
-    /// `None` if the member may have lost a vote.
+    /// The latest hard state, or `None` if the member may have lost a vote.
     pub fn hard_state(&self) -> Option<HardState> {
         self.hard_state
     }
@@ -214,8 +214,8 @@ impl Suffix {
     }
 }
 
-/// Guesses the checksum of a corrupt header. The first record repeats it after its marker and length, but
-/// shares the header's sector.
+/// Guesses the checksum of a corrupt header from the first record, which repeats it after its marker and
+/// length. That record shares the header's sector, so if its marker is also lost, the closing record is used.
 fn guess_checksum(segment: &[u8]) -> Option<u32> {
     let repeated = u32::from_le_bytes(*segment.get(HEADER_BYTES + 8..)?.first_chunk()?);
     let has_first = segment[HEADER_BYTES..].starts_with(&RECORD_MARKER);
@@ -228,7 +228,7 @@ pub fn intact_header(bytes: Vec<u8>) -> Option<SegmentHeader> {
     decode_header(&bytes.into()).ok().map(|(header, _)| header)
 }
 
-/// Whether a segment that reports another format has a valid header of this one, apart from the version
+/// Whether a header that reports another format version would be valid with the current version in that
 /// field.
 pub fn has_corrupt_version(header: &[u8]) -> bool {
     let fields = header.get(MAGIC.len() + 4..).unwrap_or_default();

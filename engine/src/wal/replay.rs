@@ -130,13 +130,13 @@ pub struct LogReplay {
     tail: LogTail,
     /// The last index before the first segment read. The newest snapshot must cover it, or files are missing.
     removed: u64,
-    /// The base's term is 0 if that entry existed only in removed segments.
+    /// The terms of the log. The base's term is 0 if that entry existed only in removed segments.
     terms: Terms,
     /// The entries after `covered`.
     pub(super) entries: VecDeque<LogEntry>,
     /// The total size of the data in `entries`.
     entries_bytes: usize,
-    /// Above this, committed entries are dropped, oldest first.
+    /// The limit on `entries_bytes`. Above it, committed entries are dropped, oldest first.
     entries_bytes_max: Option<usize>,
     /// The entries up to this index are discarded, because a snapshot covers them or a second pass rereads
     /// them.
@@ -148,7 +148,7 @@ pub struct LogReplay {
 pub(crate) struct DroppedEntries {
     /// The index of the last dropped entry, or the snapshot's index if none was dropped.
     pub(crate) last_index: u64,
-    /// Distinguishes them from the entries that they replaced.
+    /// The terms of the log, which distinguish the dropped entries from the entries that they overwrote.
     pub(crate) terms: Terms,
 }
 
@@ -235,7 +235,8 @@ impl LogReplay {
         }
     }
 
-    /// Only committed entries are dropped, because a dropped entry is applied and can never be replaced.
+    /// Drops the oldest entries until the size limit is met. Only committed entries are dropped, because a
+    /// dropped entry is applied and can never be replaced.
     fn enforce_bound(&mut self) {
         let Some(bytes_max) = self.entries_bytes_max else { return };
         let commit = self.tail.hard_state.commit;

@@ -5,11 +5,11 @@ use crate::codec::{DecodeError, Decoder, Encode};
 use crate::raft::{LogRecord, fields};
 use bytes::Bytes;
 
-/// Precedes every record, so that records can be found after a corrupt region.
+/// The marker that precedes every record, so that records can be found after a corrupt region.
 pub(super) const RECORD_MARKER: [u8; 4] = *b"dRec";
 /// The marker, the body's length, the previous record's checksum, and this record's checksum.
 pub(super) const RECORD_HEAD_BYTES: usize = 16;
-/// `synced_bytes` and the kind.
+/// The size of the smallest record body: `synced_bytes` and the kind.
 pub(super) const BODY_BYTES_MIN: usize = 9;
 
 /// The size of the prefix that a record's checksum covers before the body.
@@ -84,7 +84,8 @@ pub fn encode_closing(chain: &mut Chain, out: &mut Vec<u8>) {
     assert_eq!(chain.end_offset - start, CLOSING_BYTES, "a closing record has one length");
 }
 
-/// Covers the record's position as well as its content, so that a record is valid only where it was written.
+/// Computes a record's checksum. It covers the position as well as the content, so that a record is valid
+/// only where it was written.
 fn record_checksum(segment: u32, offset: u64, length: u32, previous: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(position_checksum(segment, offset, length, previous), body)
 }

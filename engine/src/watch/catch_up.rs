@@ -90,7 +90,7 @@ impl Hub {
             let matches = slots.into_iter().map(|slot| (slot, all.clone())).collect();
             let shared = FanOut::new(&records, store, self.fragment_bytes).with_gaps();
             for (slot, unsent) in self.fan_out(shared, matches) {
-                // The current slice is read again.
+                // Buffer only the unsent records before the cursor. Later ones are read again.
                 let cursor = self.watcher_mut(slot).next_revision.max(unsent);
                 let kept = records.iter().filter(|record| (unsent..cursor).contains(&record.mod_revision()));
                 self.gathered.extend(slot, kept.cloned());
@@ -109,8 +109,8 @@ impl Hub {
         self.catching_up.range(..(revision, Slot(0))).map(|(_, slot)| *slot)
     }
 
-    /// Whether previously synced watchers are still waiting for a published large revision. Apply waits too,
-    /// so that no compaction overtakes them.
+    /// Whether previously synced watchers are still waiting for a published large revision. Apply is paused
+    /// meanwhile, so that a compaction cannot cancel them.
     pub(crate) fn is_publishing(&self) -> bool {
         self.large.as_ref().is_some_and(|large| large.is_new)
     }
@@ -126,8 +126,8 @@ impl Hub {
         self.large = Some(LargeRevision::new(revision, is_new, watchers, store, self.random));
     }
 
-    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being
-    /// prepared.
+    /// Prepares one slice of the large revision, and sends the events after the last slice. Returns false if
+    /// no revision is being prepared.
     fn continue_large_revision(&mut self, store: &Store) -> bool {
         let Some(mut large) = self.large.take() else { return false };
         if large.is_outdated(store) || self.waiting_for(large.revision).next().is_none() {

@@ -15,7 +15,7 @@ pub struct LaggingWatcher {
     pub id: WatchId,
     /// The keys that it watches.
     pub range: KeyRange,
-    /// Includes revisions that change none of those keys.
+    /// The number of revisions by which it lags, including those that change none of its keys.
     pub revisions_behind: u64,
     /// Whether its stream is full.
     pub is_blocked: bool,

@@ -191,7 +191,7 @@ fn check_parts(parts: &[Part], events: &[Event], fragment: bool) {
 }
 
 /// Groups unordered pairs by watcher, with ascending positions. The watcher with the oldest change comes
-/// first, so that watchers take turns on a stream that lacks room for all of them.
+/// first, so that watchers are served fairly on a stream that lacks capacity for all of them.
 pub(super) fn by_watcher(mut pairs: Vec<(Slot, u32)>) -> Vec<(Slot, Vec<u32>)> {
     pairs.sort_unstable();
     let mut runs: Vec<(Slot, Vec<u32>)> = pairs

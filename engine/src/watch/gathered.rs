@@ -8,8 +8,8 @@ use super::range_map::Slot;
 use crate::mvcc::RecordRef;
 use std::collections::BTreeMap;
 
-/// A window of this many changes is fanned out even before `pump`, because its responses count against the
-/// streams' limits only from then on.
+/// The number of changes at which a window is fanned out without waiting for `pump`. Its responses count
+/// against the streams' limits only after the fan-out.
 pub(super) const WINDOW_RECORDS_MAX: usize = 1_000;
 /// Like `WINDOW_RECORDS_MAX`, in bytes of keys and values.
 const WINDOW_BYTES_MAX: usize = 1024 * 1024;

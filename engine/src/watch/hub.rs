@@ -5,8 +5,8 @@
 //! together, before anything else is written to a stream and at the latest in `pump`. That keeps each stream
 //! in order, and combines many small revisions into one response.
 //!
-//! Invariant: every watcher is in exactly one place, according to its `Position`: in `synced`; in `lagging`
-//! and `catching_up`; or in its stream's `blocked`.
+//! Invariant: every watcher is indexed in exactly one way, according to its `Position`: in `synced`; in
+//! `lagging` and `catching_up`; or in its stream's `blocked`.
 
 use super::fan_out::{FanOut, Part, by_watcher};
 use super::gathered::{Gathered, is_window_full, size_bytes};
@@ -20,8 +20,8 @@ use crate::time::Time;
 use crate::watch::{EventRange, WatchEffects, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rewinding this many watchers takes as long as one slice of a large revision. The more watchers there are,
-/// the larger a revision must be for slicing to shorten the pause.
+/// The number of watchers that can be rewound in the time of one slice of a large revision. The more watchers
+/// there are, the larger a revision must be for slicing to shorten the pause.
 const REWINDS_PER_SLICE: usize = 1024;
 
 /// All watchers of this member. Member-local: neither replicated nor persisted.
@@ -37,7 +37,7 @@ pub struct Hub {
     pub(super) free: Vec<Slot>,
     pub(super) synced: RangeMap,
     pub(super) lagging: RangeMap,
-    /// Lagging watchers whose streams have room, the one furthest behind first.
+    /// Lagging watchers whose streams have capacity, ordered by cursor.
     pub(super) catching_up: BTreeSet<(i64, Slot)>,
     pub(super) gathered: Gathered,
     pub(super) progress_due: BTreeSet<(Time, Slot)>,
@@ -228,8 +228,9 @@ impl Hub {
     /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not
     /// sent.
     ///
-    /// The watcher has no other events up to the revision `through`. As in etcd, a watcher that reads history
-    /// gets the store's revision in every header. For the others, a header never runs ahead of the events.
+    /// The watcher has no other events up to the revision `through`. As in etcd, a lagging watcher gets the
+    /// store's revision in every header. For a synced watcher, the header revision never passes an unsent
+    /// event.
     pub(super) fn send_parts(
         &mut self,
         slot: Slot,

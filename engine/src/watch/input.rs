@@ -18,9 +18,9 @@ pub enum WatchInput {
     /// Requests a progress notification for the whole stream. As in etcd, it is sent only if all watchers are
     /// synced.
     Progress,
-    /// The client has consumed this many bytes of responses, which makes room for more.
+    /// Reports that the client has consumed responses, which frees flow-control capacity.
     Drained {
-        /// As counted by `WatchResponse::size_bytes`.
+        /// The size of those responses, as counted by `WatchResponse::size_bytes`.
         bytes: usize,
     },
     /// Closes the stream.

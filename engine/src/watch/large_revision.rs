@@ -118,7 +118,7 @@ impl LargeRevision {
         compacted >= self.revision && compacted != self.compacted_revision
     }
 
-    /// Only valid before the first `parts_for`.
+    /// Whether the revision has events for `watcher`. Only valid before the first call of `parts_for`.
     pub(super) fn has_events(&self, watcher: &Watcher) -> bool {
         self.by_interest
             .get(&Interest::of(watcher))
@@ -142,7 +142,7 @@ impl LargeRevision {
         Some((batch, if watcher.fragment { group.fragments.clone() } else { vec![whole] }))
     }
 
-    /// Returns whether the revision is finished.
+    /// Prepares the events of the next slice. Returns whether the revision is finished.
     pub(super) fn prepare_slice(&mut self, store: &Store, fragment_bytes: usize) -> bool {
         let mut work = 0;
         for (record, superseded) in store.current().superseded_from((self.revision, self.next_sub)) {

@@ -154,9 +154,9 @@ impl WatchRefusal {
     ];
 }
 
-/// The consumer of responses may batch up fewer than this many bytes before it must send
-/// `WatchInput::Drained`. This cannot stall a blocked stream, which resumes once at most one full response, a
-/// larger amount, is outstanding.
+/// The number of consumed but unreported bytes at which the consumer must send `WatchInput::Drained`.
+/// Batching smaller amounts cannot stall a blocked stream, which resumes once its outstanding bytes fall to
+/// the size of one full response, which is larger.
 pub const DRAINED_BYTES_DUE: usize = 64 * 1024;
 
 impl<E> WatchResponse<E> {

@@ -93,7 +93,7 @@ impl Hub {
         }
     }
 
-    /// An unknown ID gets no response, as in etcd.
+    /// Cancels a watcher. An unknown ID gets no response, as in etcd.
     fn cancel(&mut self, stream: StreamId, id: WatchId) {
         let table = self.streams.get_mut(&stream).expect("`handle` found the stream");
         let was_compacted = table.compacted.remove(&id);
@@ -143,12 +143,12 @@ impl Hub {
         self.ready.responses.push((id, response));
     }
 
-    /// Ends all streams. For a member that will never have a leader again.
+    /// Ends all streams. Called when this member will never have a leader again.
     pub(crate) fn end_streams(&mut self) {
         Vec::from_iter(self.streams.keys().copied()).into_iter().for_each(|id| self.end_leaderless(id));
     }
 
-    /// Ends a stream, sending only *no leader*.
+    /// Ends a stream with a `NoLeader` response.
     pub(super) fn end_leaderless(&mut self, id: StreamId) {
         self.close(id);
         self.ready.responses.push((id, WatchResponse::NoLeader));

@@ -6,7 +6,7 @@ use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 
-/// Some keys are prefixes of others, and a few are larger than a block.
+/// Builds a test key. Some keys are prefixes of others, and a few are larger than a block.
 fn key(number: u64) -> Bytes {
     let padding = if number.is_multiple_of(97) { 3000 } else { number % 3 * 20 };
     format!("/registry/{:04}{}", number / 3, "\0".repeat(padding as usize)).into()

@@ -69,7 +69,7 @@ fn compacted_store_rebuilds_without_first_versions() {
     assert_eq!(Store::from_records(1, -1, vec![]).map(|store| store.hash()), Ok(Store::new().hash()));
 }
 
-/// Includes keys that are prefixes of others, trailing zeros, and long common prefixes.
+/// Test keys, including prefixes of other keys, trailing zeros and long common prefixes.
 const KEYS: [&str; 9] = [
     "a",
     "a\0",

@@ -105,7 +105,8 @@ impl Runner {
         Ok(format!("{changes}deleted={deleted}\n"))
     }
 
-    /// Stops at the first error without rolling back, because validation is the txn module's job.
+    /// Runs a transaction. Stops at the first error without rolling back, because validation is done by the
+    /// `txn` module.
     fn transact(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         let mut write = self.store.write();
         let mut output = String::new();

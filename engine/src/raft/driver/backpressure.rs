@@ -1,7 +1,7 @@
 //! Limits the impact of a slow or hung disk on its own member and on the others.
 //!
-//! A follower responds to heartbeats without waiting for its disk, because the response promises nothing
-//! about the log. Reads and the leader's quorum check therefore do not depend on disks. raft-rs treats such a
+//! A follower responds to heartbeats without waiting for its disk, because the response does not acknowledge
+//! any entries. Reads and the leader's quorum check therefore do not depend on disks. raft-rs treats such a
 //! response as a sign that appends were lost, and sends another. To prevent that, a follower marks the
 //! response as *busy* (in `reject`, which is otherwise unused) while it has pending acknowledgements or is
 //! not accepting entries, and the leader then sends no append.
@@ -44,11 +44,12 @@ impl Driver {
         let log = self.raw.store();
         log.bytes() > self.backlog_bytes_max()
             && log.first() > self.raw.raft.raft_log.applied
-            // Otherwise only more entries can shrink the backlog.
+            // If nothing is being applied or written, keep accepting entries: only they can shrink the
+            // backlog.
             && (self.applied < self.committed() || !self.in_flight.is_empty())
     }
 
-    /// Makes this member refuse entries while the engine is congested.
+    /// Makes this member reject entries while the engine is congested.
     pub(crate) fn set_congested(&mut self, is_congested: bool) {
         self.is_congested = is_congested;
     }
@@ -61,7 +62,8 @@ impl Driver {
     pub(super) fn step_throttled(&mut self, from: MemberId, mut message: RaftMessage) -> raft::Result<()> {
         if message.kind == RaftMessageKind::Append && self.rejects_entries() {
             probe!("entries_refused");
-            // The next append is rejected, which stops the leader until a heartbeat response is not busy.
+            // Drop the entries. The next append is then rejected, which pauses the leader until it gets a
+            // heartbeat response that is not marked busy.
             message.entries.clear();
         }
         let answers_heartbeat =
@@ -70,7 +72,7 @@ impl Driver {
         if answers_heartbeat && !is_busy {
             self.probe_full_window(from);
         }
-        // raft-rs sends nothing to a follower in the `Snapshot` state.
+        // Temporarily put a busy follower in the `Snapshot` state, in which raft-rs sends it no appends.
         let saved = self.raw.raft.mut_prs().get_mut(from.0).filter(|_| is_busy).map(|progress| {
             (std::mem::replace(&mut progress.state, ProgressState::Snapshot), progress.paused)
         });
@@ -87,7 +89,8 @@ impl Driver {
             return false;
         }
         let overtakes = message.term <= self.persisted_term;
-        // Responses that pile up behind a hung disk arrive together, and each would cause an append.
+        // Responses queued behind a hung disk arrive in a burst. Mark them busy, or each would cause an
+        // append.
         let is_pending = if overtakes { has_writes } else { self.in_flight.len() >= QUEUED_WRITES_MAX };
         message.reject = is_pending || self.rejects_entries();
         overtakes

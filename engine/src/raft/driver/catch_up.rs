@@ -14,16 +14,16 @@ use std::collections::BTreeMap;
 
 /// The size of one read, unless one entry is larger.
 const READ_BYTES: usize = 4 * 1024 * 1024;
-/// The next read waits until fewer appends are unacknowledged.
+/// The number of unacknowledged appends at which the next WAL read for a follower is delayed.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;
 
-/// A request to read consecutive entries from the WAL. It collects them from the records pushed into it.
+/// A request to read consecutive entries from the WAL. It collects them from the records passed to `push`.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct LogRead {
     to: MemberId,
     first_index: u64,
-    /// Ends at the last entry that may be read.
+    /// The terms of the log, up to the last entry that may be read.
     terms: Terms,
     bytes_left: usize,
     entries: Vec<LogEntry>,
@@ -101,8 +101,8 @@ impl Driver {
         self.catch_up.horizon = index;
     }
 
-    /// Followers retain the same entries as the leader, because any of them may be the leader when the absent
-    /// member returns.
+    /// Sets the index after which entries must be retained. Followers retain the same entries as the leader,
+    /// because any of them may be the leader when a lagging member returns.
     pub(crate) fn set_needed_after(&mut self, index: u64) {
         self.catch_up.needed_after = index;
     }
@@ -142,7 +142,8 @@ impl Driver {
             let Some(last_at) = self.catch_up.reads.get(&to).copied().unwrap_or(Some(Time::ZERO)) else {
                 continue;
             };
-            // If the appends in flight were lost, only another one reveals that.
+            // After an election timeout, exceed the in-flight limit: a lost append is detected only by
+            // sending another.
             if progress.ins.count() >= APPENDS_IN_FLIGHT_MAX && now.ms_since(last_at) < timeout_ms {
                 continue;
             }

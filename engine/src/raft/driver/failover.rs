@@ -2,15 +2,15 @@
 //!
 //! The follower clears its leader, so that it grants pre-votes, and requests pre-votes itself. Members that
 //! are still in contact with the leader ignore the request, so a false alarm on one follower does not depose
-//! the leader. All followers detect the failure at about the same time, so they take turns in ID order to
-//! avoid a split vote.
+//! the leader. All followers detect the failure at about the same time, so they campaign in staggered time
+//! slots, in ID order, to avoid a split vote.
 
 use super::{Driver, Role};
 use crate::ids::MemberId;
 use crate::raft::RaftMessage;
 use crate::time::Time;
 
-/// Turns per heartbeat interval.
+/// The number of campaign slots per heartbeat interval.
 const TURNS: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,11 +20,12 @@ pub(super) struct Failover {
     /// The dead leader's last messages may still arrive until this time.
     in_flight_until: Time,
     next_at: Time,
-    /// The time in which every voter has one turn.
+    /// The duration of one round, in which each remaining voter has one campaign slot.
     round_ms: u64,
     /// When the normal election timeout takes over.
     until: Time,
-    /// Whether to skip the next turn, because another member is campaigning and can get this member's vote.
+    /// Whether to skip the next campaign slot, because this member would vote for another that is
+    /// campaigning.
     skips_turn: bool,
 }
 
@@ -32,7 +33,7 @@ impl Driver {
     /// Reports that a connection to `member` was reset and the reconnection was refused.
     pub(crate) fn member_gone(&mut self, now: Time, member: MemberId) {
         self.witnesses.gone(member);
-        // raft-rs does not learn of a witness's promotion.
+        // Check for a witness separately, because raft-rs is not notified of a witness's promotion.
         let votes = self.raw.raft.promotable() || self.me.is_witness();
         if self.leader() != Some(member) || self.is_leader() || !votes {
             return;

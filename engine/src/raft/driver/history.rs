@@ -12,7 +12,7 @@ use crate::raft::{LogEntry, RaftMessage, RaftMessageKind};
 use bytes::Bytes;
 use raft::GetEntriesContext;
 
-/// A seed, and a function of it and a term that returns the data of the term's first entry.
+/// A seed, and a function that derives the data of a term's first entry from that seed and the term.
 pub(super) type FirstEntries = (u128, fn(u128, u64) -> Bytes);
 
 impl Driver {
@@ -92,8 +92,9 @@ impl Driver {
         log.slice(low, low + 1, None, GetEntriesContext::empty(false)).ok()?.first().map(entry_from_raft)
     }
 
-    /// A read index always refers to an entry of the leader's term. If this member has committed that index
-    /// but has no entry of the term, its history has diverged.
+    /// Whether a read index is consistent with the local log. A read index always refers to an entry of the
+    /// leader's term. If this member has committed that index but has no entry of the term, its history has
+    /// diverged.
     pub(crate) fn may_read_at(&self, index: u64) -> bool {
         index > self.committed() || self.raw.raft.raft_log.last_term() == self.term()
     }

@@ -15,7 +15,7 @@ const CATCH_UP_FACTOR: usize = 16;
 /// Fully replicated entries stay in memory only while the log is below this size. They remain in the WAL.
 const REPLICATED_BYTES_MAX: usize = 256 * 1024;
 
-/// The members that are catching up from a snapshot, each with the snapshot's index.
+/// The members that are catching up from a snapshot, mapped to the snapshot's index.
 #[derive(Debug, Default)]
 pub(super) struct Pinned(BTreeMap<MemberId, u64>);
 

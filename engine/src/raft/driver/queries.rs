@@ -22,8 +22,8 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Returns the best eligible successor, comparing activity first, then the given rank, then the matched
-    /// index. The lowest ID breaks ties.
+    /// Returns the best eligible leadership transfer target, comparing activity first, then the given rank,
+    /// then the matched index. The lowest ID breaks ties.
     pub(crate) fn best<'a>(ranked: impl Iterator<Item = (&'a Follower, impl Ord)>) -> Option<MemberId> {
         let able = ranked.filter(|(follower, _)| follower.matched > 0 && !follower.id.is_witness());
         let best = able.map(|(it, rank)| (it.is_active, rank, it.matched, Reverse(it.id))).max();

@@ -93,7 +93,7 @@ impl Driver {
 fn raft_config(config: &Config, applied: u64) -> raft::Config {
     raft::Config {
         id: config.member.0,
-        // Otherwise raft-rs delivers entries from the first one that is readable.
+        // Without this, raft-rs would deliver entries starting from the first readable one.
         applied,
         election_tick: config.election_ticks(),
         // Allows for the longer timeout of a member that delays its campaigns.

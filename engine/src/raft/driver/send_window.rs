@@ -28,8 +28,8 @@ pub(super) struct SendWindow {
 }
 
 impl SendWindow {
-    /// Keeps the appends in ascending order, as `release` requires. raft-rs can rewind and resend between two
-    /// calls of `release`.
+    /// Records a sent append. Drops earlier ones at or after its index, because `release` requires ascending
+    /// order and raft-rs can rewind and resend between two calls of `release`.
     fn push(&mut self, new: Sent) {
         while let Some(sent) = self.sent.pop_back_if(|sent| sent.index >= new.index) {
             self.size_bytes -= sent.size_bytes;

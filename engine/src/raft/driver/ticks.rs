@@ -23,14 +23,14 @@ impl Driver {
         if self.is_leader() || self.leader().is_none() || self.raw.raft.election_elapsed > 0 {
             return self.next_tick_at;
         }
-        // A witness forgets its leader two ticks before the timeout.
+        // Stop deferring before a witness would clear its leader, which is two ticks before the timeout.
         let ticks = DEFERRED_TICKS_MAX.min(self.election_ticks.saturating_sub(3));
         self.deferred_until = self.next_tick_at.plus_ms(ticks as u64 * self.heartbeat_interval_ms);
         self.deferred_until
     }
 
-    /// Whether a deferred tick is due. It must run before the next message, or it would count as silence
-    /// after that message.
+    /// Whether a deferred tick is due. It must run before the next message is processed, or it would count as
+    /// time elapsed since that message.
     pub(crate) fn has_deferred_tick(&self, now: Time) -> bool {
         self.next_tick_at <= now.min(self.deferred_until)
     }
@@ -100,7 +100,8 @@ impl Driver {
         let is_syncing = self.persisted_term < self.last_hard_state.term;
         probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
         self.has_slow_votes |= self.vote_ticks > self.election_ticks;
-        // The other of two voters cannot win without this member's vote, so there is no election to wait for.
+        // With two voters, the other cannot win without this member's vote. If this member has not voted,
+        // there is no election to wait for.
         let is_needed = self.raw.raft.vote == raft::INVALID_ID && self.voters().count() == 2;
         let waits = is_syncing || self.vote_ticks > 0 && !is_needed;
         self.vote_ticks = match is_syncing {

@@ -5,13 +5,13 @@
 //! builds the witness's appends itself, and limits them (I25):
 //!
 //! - While the data members are a quorum, the witness gets only committed entries. It adds no latency, and
-//!   can elect the survivors of any one loss.
+//!   can vote for a remaining data member after any single failure.
 //! - Otherwise the cluster is *degraded*. The witness gets the entries that are durable on some data member,
 //!   and completes their quorum. An entry that only the witness had would prevent every election.
 //!
-//! Once a witness is ahead, the cluster depends on this leader. So the witness must first echo a padded
-//! heartbeat: its appends are small, and would get through a link that drops full-sized packets until the
-//! transport closes it.
+//! Once a witness is ahead of the other data members, the cluster depends on this leader. The witness must
+//! therefore first echo a padded heartbeat: its appends are small, and would get through a link that drops
+//! full-sized packets until the transport closes it.
 
 use super::{Driver, Output};
 use crate::ids::MemberId;
@@ -22,9 +22,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of unacknowledged entries. A witness that is further behind gets a snapshot, which is
 /// smaller.
 const WINDOW_ENTRIES: u64 = 4096;
-/// Scheduling alone can delay a heartbeat response by a tick.
+/// The lower bound on the ticks without a message after which a member counts as unavailable. Scheduling
+/// alone can delay a heartbeat response by a tick.
 const SILENCE_LIMIT_TICKS_MIN: usize = 3;
-/// Larger than an Ethernet frame. Every release echoes a heartbeat's context.
+/// The context of a padded heartbeat, which is larger than an Ethernet frame. Every release echoes a
+/// heartbeat's context.
 const PADDING: &[u8] = &[0; 2048];
 
 /// I25: the last entry that a witness may get. `on_any` is the highest index that is durable on a data voter.
@@ -32,7 +34,7 @@ pub fn witness_limit(completes_quorum: bool, on_any: u64, committed: u64) -> u64
     if completes_quorum { on_any } else { committed }
 }
 
-/// Reset when the term or role changes, except for `silent_ticks`.
+/// The state of replication to witnesses. Reset when the term or role changes, except for `silent_ticks`.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
     feeds: BTreeMap<MemberId, Feed>,
@@ -47,7 +49,7 @@ pub(super) struct Witnesses {
     slow: BTreeSet<MemberId>,
     is_tick_due: bool,
     is_suspended: bool,
-    /// `None` until this leader has determined it.
+    /// Whether commits depend on the witness. `None` until this leader has determined it.
     is_degraded: Option<bool>,
 }
 
@@ -137,7 +139,8 @@ impl Driver {
         self.voters().filter(|voter| !voter.is_witness())
     }
 
-    /// Whether no third data member could win an election instead of this one.
+    /// Whether the cluster has a witness and at most two data voters, so that no third data member could win
+    /// an election instead of this one.
     pub(crate) fn is_only_successor(&self) -> bool {
         self.voters().any(MemberId::is_witness) && self.data_voters().count() <= 2
     }
@@ -192,8 +195,8 @@ impl Driver {
         }
     }
 
-    /// A witness's election timer only clears a silent leader. It expires early, because ignoring the only
-    /// candidate's first request would extend the outage by another timeout.
+    /// Ticks a witness's election timer, which only clears an unresponsive leader. It expires early, because
+    /// ignoring the only candidate's first request would extend the outage by another timeout.
     pub(super) fn tick_as_witness(&mut self) {
         self.raw.raft.election_elapsed += 1;
         if self.raw.raft.election_elapsed + 2 >= self.election_ticks && self.leader().is_some() {
@@ -212,7 +215,7 @@ impl Driver {
         }
     }
 
-    /// Replaces the appends and snapshots that raft-rs would send.
+    /// Builds the appends and snapshots for witnesses, in place of those that raft-rs would send.
     pub(super) fn feed_witnesses(&mut self, output: &mut Output) {
         let members = self.raw.raft.prs().iter().map(|(id, _)| MemberId(*id));
         let mut witnesses: Vec<MemberId> = members.filter(|member| member.is_witness()).collect();

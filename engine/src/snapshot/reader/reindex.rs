@@ -1,8 +1,8 @@
 //! Rebuilds the state of a manifest with unreadable index runs, from the readable runs and a backup.
 //!
-//! Each run holds the changes of a range of revisions. A backup that reaches into the range of the damaged
-//! runs decides which versions exist up to its own revision, because a lost run may have held the deletion of
-//! a key that an older run still has.
+//! Each run holds the changes of a range of revisions. If the backup's revision is in or after the range of
+//! the corrupt runs, the backup determines which versions exist up to that revision, because a lost run may
+//! have held the deletion of a key that an older run still has.
 
 use super::{Reader, apply_lease_changes};
 use crate::command::{Command, decode_entry};
@@ -83,7 +83,7 @@ impl Reindex {
         };
         let is_comparable = header.lease_grants == 0 && header.compacted_revision == compacted;
         let attached = attached_leases(manifest.records.clone()).map_err(fail)?;
-        // A backup that covers the damaged runs also shows which leases have ended in them.
+        // A backup that covers the corrupt runs also shows which leases ended in their revisions.
         let has_ended = |id: LeaseId| {
             gap.is_empty()
                 && !attached.contains(&id)
@@ -111,7 +111,7 @@ impl Reindex {
         Ok((meta, state, fidelity))
     }
 
-    /// The revisions between the intact runs that precede and follow the damaged ones.
+    /// The revisions between the intact runs that precede and follow the corrupt ones.
     fn damaged_revisions(&self, revision: i64) -> Result<RangeInclusive<i64>, String> {
         let (mut first, mut last) = (2, revision);
         for run in self.runs.iter().take_while(|run| run.is_intact) {
@@ -153,7 +153,7 @@ impl Reindex {
         Ok(merged)
     }
 
-    /// Collects the leases. One whose revocation was lost is restored without keys, and later expires.
+    /// Collects the leases. A lease whose revocation was lost is restored without keys, and later expires.
     fn leases(
         &self,
         backup: Option<&State>,
@@ -188,8 +188,8 @@ fn attached_leases(records: Merge) -> Result<BTreeSet<LeaseId>, String> {
     Ok(leases)
 }
 
-/// Renumbers the grants of an unverified state, whose numbers may differ, so that the entry's lease expiries
-/// apply to it.
+/// Sets the grant numbers of an unverified state to those in the entry's lease expiries. The rebuilt numbers
+/// may differ from the original ones, in which case the expiries would have no effect.
 pub fn adopt_grants(state: &mut State, entry: &LogEntry) {
     for proposal in decode_entry(entry.data.clone()).unwrap_or_default() {
         if let Command::LeaseExpire(grants) = proposal.command {

@@ -202,7 +202,7 @@ fn negative_revision_is_compacted_only_inside_txn() {
 fn evaluate_small_matches_evaluate_or_returns_none() {
     let view = World::new().store.view();
     let both = |txn: &Txn, keys_max| super::super::evaluate_small(&view, txn, keys_max);
-    // The single-key compare costs nine looks, and the range three, one per key.
+    // The single-key compare costs nine key visits, and the range costs three, one per key.
     let compared = Txn {
         compares: vec![holds("a", CompareResult::Equal, CompareOperand::Value(bytes("m")))],
         ..txn(vec![get("a..")], vec![])
@@ -213,7 +213,7 @@ fn evaluate_small_matches_evaluate_or_returns_none() {
         let expected = (keys_max >= 12).then(|| answer.clone());
         assert_eq!(both(&compared, keys_max), expected, "{keys_max} looks");
     }
-    // A validation error costs no looks.
+    // A validation error uses none of the budget.
     let refused = txn(vec![get_at("a..", 99)], vec![]);
     assert_eq!(both(&refused, 0), Some(Err(RequestError::FutureRevision)));
 }

@@ -96,7 +96,7 @@ fn ranges_beyond_shared_budget_are_deferred() {
         is_later(&mut world, vec![count(), get("a"), get("k.."), count()]),
         [false, false, true, true]
     );
-    // A range costs one look itself, plus `limit + 1` for its keys.
+    // A range has a fixed cost of one key visit, plus `limit + 1` for its keys.
     assert_eq!(is_later(&mut world, vec![first(RANGE_LOOKS_MAX - 2)]), [false; 0]);
     assert_eq!(is_later(&mut world, vec![first(RANGE_LOOKS_MAX - 1)]), [true]);
     assert_eq!(is_later(&mut world, vec![first(998), first(998)]), [false; 0]);
@@ -105,7 +105,7 @@ fn ranges_beyond_shared_budget_are_deferred() {
 
 #[test]
 fn compares_of_too_many_keys_are_rejected() {
-    // Each compare costs eight looks, plus one per key.
+    // Each compare has a fixed cost of eight key visits, plus one per key.
     const KEYS: u64 = COMPARE_LOOKS_MAX / 10 - 8;
     let mut world = large(KEYS);
     let all = || holds("k..", CompareResult::Equal, CompareOperand::Version(1));
@@ -144,7 +144,7 @@ fn value_compare_cost_grows_with_value_size() {
     world.run(&txn(vec![put("a", &value)], vec![])).unwrap();
     let same = holds("a", CompareResult::Equal, CompareOperand::Value(bytes(&value)));
     let with = |compares| Txn { compares: vec![same.clone(); compares], ..txn(vec![put("b", "x")], vec![]) };
-    // Eight looks for each compare, one for its key, and one for each KiB.
+    // Each compare has a fixed cost of eight key visits, plus one for its key and one per KiB.
     let fitting = usize::try_from(COMPARE_LOOKS_MAX / (8 + 1 + 1024)).unwrap();
     assert!(world.run(&with(fitting)).unwrap().succeeded);
     world.assert_refused(&with(fitting + 1), RequestError::TooManyKeysCompared);

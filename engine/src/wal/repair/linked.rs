@@ -9,9 +9,9 @@ use bytes::Bytes;
 /// An entry that some member has written to its WAL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkedEntry {
-    /// It may have been replaced since.
+    /// The entry, which may have been overwritten since.
     pub entry: LogEntry,
-    /// `None` if the record of the previous entry was not read.
+    /// The term of the previous entry, or `None` if that entry's record was not read.
     pub previous_term: Option<u64>,
 }
 

@@ -17,7 +17,7 @@ const FIRST: LogPosition = (1, 1);
 struct Written {
     bytes: Vec<u8>,
     log: Suffix,
-    /// The last record before the closing one has an entry and the hard state.
+    /// The offset of the last record before the closing record. It has an entry and the hard state.
     last_record_offset: usize,
 }
 

@@ -4,7 +4,7 @@ use crate::key_range::KeyRange;
 use crate::watch::range_map::{RangeMap, Slot, next_random};
 use bytes::Bytes;
 
-/// Few and short keys, so that ranges share starts and ends, nest, touch, overlap and are equal.
+/// Returns one of a few short keys, so that ranges often share bounds, nest, touch, overlap or are equal.
 fn key(random: &mut u64) -> Bytes {
     let length = 1 + next_random(random) % 3;
     (0..length).map(|_| b"abc"[(next_random(random) % 3) as usize]).collect()
