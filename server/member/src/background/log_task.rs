@@ -93,9 +93,9 @@ impl DiskSpace {
     }
 }
 
-/// Always 0 outside a simulation. On real threads, votes can reach a candidate before this task has reported
-/// that its term is durable. The simulator has one thread, so it provokes that race by pausing the task after
-/// every other vote request.
+/// Returns how long to pause after a write, which is always 0 outside a simulation. On real threads, votes
+/// can reach a candidate before this task has reported that its term is durable. The single-threaded
+/// simulator provokes that race by pausing the task after about half of the vote requests.
 fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
     let pause_ms = tunable!(WalPreemptionMs, 0);
     let is_vote_request = |message: &PeerMessage| matches!(&message.body, PeerBody::Raft(raft) if raft.kind == RaftMessageKind::Vote);
@@ -168,7 +168,7 @@ impl LogTask {
         self.wal.mark_newest_segment().await?;
         probe!("batches_shared_a_sync", batches.len() >= 3);
         let preemption_ms = preemption_ms(&then_send, newest);
-        // I4
+        // I4: send these messages only after the records are durable.
         for message in then_send {
             self.transport.send(message);
         }

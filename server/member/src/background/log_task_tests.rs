@@ -134,7 +134,7 @@ impl Running {
     }
 }
 
-/// Runs a test without timers, and panics if it has not completed after many scheduler turns.
+/// Runs a test without timers, and panics if it has not completed after many scheduler iterations.
 pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(async {
@@ -201,7 +201,7 @@ fn stopped_wal_is_fully_durable() {
     });
 }
 
-/// If the record were durable without the rename, the member would lose its state.
+/// If the `Installed` record were durable before the rename, a crash would lose the member's state.
 #[test]
 fn snapshot_rename_is_durable_before_wal_writes() {
     run(async {
@@ -212,8 +212,7 @@ fn snapshot_rename_is_durable_before_wal_writes() {
         let before = log.machine.calls().len();
         let name = SnapshotName { index: 9, term: 1 };
         let (receiver, named) = oneshot::channel();
-        // The `Installed` record comes later. No other record that shares its write may precede the rename
-        // either.
+        // The `Installed` record may share a write with this earlier record, so the rename must precede both.
         log.ask(persist(2));
         log.ask(LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }));
         log.ask(persist(3));

@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 
-/// A multiple of every logical block size.
+/// The alignment for direct I/O, which is a multiple of every logical block size.
 const ALIGNMENT_BYTES: usize = 4096;
 
 /// Enables direct I/O if the file system supports it. The file must then be read with `read_at`.

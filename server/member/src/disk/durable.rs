@@ -1,7 +1,7 @@
 //! Creates and renames files outside a member's [`Disk`](super::Disk). Each function returns once its result
-//! survives a power loss, and an interrupted one leaves the old file or the new one.
+//! is durable. An interrupted call leaves either the old file or the new one.
 //!
-//! `server/tests/source_rules` keeps the rest of the server from doing that by itself.
+//! `server/tests/source_rules` checks that the rest of the server does not create or rename files directly.
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-/// Applies to the files that are created in this directory from now on.
+/// Disables copy-on-write for files that are later created in `dir`, if it is on btrfs.
 #[cfg(target_os = "linux")]
 pub(super) fn request(dir: &Path) {
     use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};

@@ -1,8 +1,8 @@
 //! `--wal-dir`: a separate WAL directory, possibly on another disk. The data directory links to it, so a
 //! member finds its WAL regardless of its flags.
 //!
-//! A copy of the data directory has the same link. The WAL directory therefore names the data directory that
-//! last used it, and is locked like that one.
+//! A copy of the data directory has the same link. The WAL directory therefore records which data directory
+//! last used it, and has its own lock.
 
 use super::held_dir::HeldDir;
 use super::{ReadIdentity, durable};
@@ -59,10 +59,12 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
     symlink(dir, link)
 }
 
-/// Returns `None` if the WAL is inside the data directory, or is missing. `flag` is `--wal-dir`.
+/// Locates the separate WAL directory of `data_dir`. Returns `None` if the WAL is inside the data directory,
+/// or is missing. `flag` is `--wal-dir`.
 ///
 /// # Errors
-/// The WAL belongs to another data directory, and `flag` names neither it nor a copy of it.
+/// Fails if the WAL belongs to another data directory and `flag` names neither it nor a copy of it, or if the
+/// link and `flag` lead to different versions of the WAL.
 pub(super) fn find(data_dir: &Path, flag: Option<&Path>, read: ReadIdentity) -> io::Result<Option<PathBuf>> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     let Ok(target) = fs::read_link(&link) else { return Ok(None) };
@@ -149,7 +151,7 @@ fn wal_below(flag: &Path, target: &Path, own: Option<Incarnation>) -> Option<Pat
         File::open(segment).and_then(|mut file| file.read_exact(&mut header)).is_ok()
             && intact_header(header).is_some_and(|header| Some(header.incarnation) == own)
     };
-    // After a recovery, the flag's own directory holds the WAL from before it.
+    // After `detcd recover`, the current WAL is in a subdirectory, and `--wal-dir` itself holds the old one.
     let is_current = recovered.is_none_or(|name| dir.file_name() == Some(name));
     (is_current && (dir == target || segments(&dir).any(is_own))).then_some(dir)
 }
@@ -188,10 +190,10 @@ fn count_missing(dir: &Path) -> usize {
     dir.ancestors().take_while(|above| !above.as_os_str().is_empty() && !above.exists()).count()
 }
 
-/// Deletes the WAL of an unfinished member, because removing its directory would leave that behind. `flag` is
-/// `--wal-dir`.
+/// Deletes the linked WAL of a partially created member, which removing `dir` alone would leave behind.
+/// `flag` is `--wal-dir`.
 ///
-/// The link alone proves nothing: the directory may be a copy of one that has been finished since.
+/// Ownership is checked first, because `dir` may be a copy of a directory whose creation has since completed.
 pub(super) fn empty_linked(dir: &Path, flag: Option<&Path>) -> io::Result<()> {
     let link = dir.join(NAME);
     let Some(wal) = link.canonicalize().ok().filter(|_| link.is_symlink()) else { return Ok(()) };
@@ -252,7 +254,7 @@ mod tests {
         for (staged, boot, is_deleted) in [
             ("original/member.tmp", 0, true),
             ("copy/member.tmp", 0, false),
-            // A copy of an unfinished first start, in the place of the member that has finished it.
+            // A stale copy of an unfinished first start, restored over a member that has since started.
             ("original/member.tmp", 1, false),
             ("original/member", 1, true),
             ("copy/member", 1, false),
@@ -276,7 +278,8 @@ mod tests {
         }
     }
 
-    /// Each of them must be synced, or the WAL could be unreachable after a power loss.
+    /// The count determines which ancestors are synced. Missing one could make the WAL unreachable after a
+    /// power loss.
     #[test]
     fn count_missing_includes_all_missing_ancestors() {
         let above = tempfile::tempdir().expect("a directory");

@@ -80,8 +80,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
         });
         Box::pin(futures_util::future::join_all(reads))
     }
-    /// Like `read_ranges`, but never queued behind calls to it. Used for the values that apply is waiting
-    /// for.
+    /// Like `read_ranges`, but never queued behind calls to it. Used for values that the apply loop is
+    /// waiting for.
     #[doc(hidden)]
     fn read_ranges_urgently(
         &self,
@@ -200,7 +200,7 @@ pub trait File: Send + Sync + fmt::Debug {
     }
 }
 
-/// The advice at the end of every error message about a member that has lost required data.
+/// The recovery advice that is appended to every error about a member that has lost required data.
 pub const NEXT_STEP_OF_A_LOSS: &str = "the member cannot run without the data that it acknowledged: leave it \
      stopped; in a multi-member cluster, replace it with `detcd recover join --force`; in a single-member cluster, \
      restore a backup or a copy of the whole data directory, or try `detcd util salvage` (see docs/disaster-recovery.md#member-data-loss)";
@@ -236,14 +236,14 @@ pub(crate) fn is_media_error(error: &DiskError) -> bool {
     error.operation == "read" && error.cause.raw_os_error() == Some(5)
 }
 
-/// Like `File::read_at`, with ones in place of the pages that the device cannot read.
+/// Like `File::read_at`, but pages that the device cannot read are filled with ones.
 pub(crate) async fn read_around_errors(
     file: &dyn File,
     path: &Path,
     offset: u64,
     length: usize,
 ) -> Result<Vec<u8>, DiskError> {
-    /// The kernel reads a whole page or none of it.
+    /// The granularity of read errors: the kernel reads a whole page or none of it.
     const PAGE_BYTES: usize = 4096;
     let read = |offset, length| async move {
         match file.read_at(offset, length).await.context("read", path) {

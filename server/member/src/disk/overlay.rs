@@ -1,7 +1,8 @@
-//! A disk for inspections. It reads another disk, and keeps every change in memory.
+//! A copy-on-write disk for inspecting a data directory. It reads from another disk and keeps all changes in
+//! memory.
 //!
 //! Opening a member replays its WAL, which truncates, creates and removes files. On this disk the same code
-//! leaves the directory as it is, and works on a volume that is full or read-only.
+//! leaves the directory unchanged, and works on a volume that is full or read-only.
 
 use super::{DirLock, Disk, File, LinkedWal, ReadIdentity};
 use crate::clock::BoxFuture;
@@ -108,7 +109,7 @@ impl Overlay {
         }
     }
 
-    /// The lower disk's file, if `path` has exactly its contents.
+    /// Returns the path of the lower disk's file that backs `path`, if it is unmodified.
     fn unchanged(&self, path: &Path) -> Option<PathBuf> {
         match self.resolve(path) {
             Node::Lower(lower) => Some(lower),

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 struct Pin {
     dir: PathBuf,
     identity: (u64, u64),
-    /// Keeps the inode's number from being reused.
+    /// An open handle that prevents the inode number from being reused.
     _opened: File,
 }
 
@@ -41,7 +41,8 @@ impl Pins {
         Ok(())
     }
 
-    /// Checks only the nearest pin, so that a WAL on its own disk does not wait for the data disk.
+    /// Fails if the pinned directory that contains `path` was replaced. Checks only the nearest one, so that
+    /// a WAL on its own disk does not wait for the data disk.
     pub(super) fn check(&self, path: &Path) -> io::Result<()> {
         let Some(pin) = self.nearest(path) else { return Ok(()) };
         let cause = match fs::metadata(&pin.dir).map(identity) {

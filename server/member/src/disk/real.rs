@@ -34,8 +34,8 @@ use worker::{Usage, Worker};
 /// dirty pages of a large file.
 const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Errors after which a sparse file replaces a preallocated one: it also reads as zeros, and is only slower
-/// to write. Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On
+/// The `fallocate` errors that cause a fallback to a sparse file, which also reads as zeros but is slower to
+/// write. Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On
 /// tmpfs, the profiler's signal interrupts every attempt.
 const CANNOT_PREALLOCATE: [Errno; 4] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INTR];
 
@@ -178,8 +178,8 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
-        // Done here instead of in `create_dir`, because the directory may have been created by an earlier
-        // release.
+        // Disable copy-on-write here instead of in `create_dir`, because an earlier release may have created
+        // the directory.
         let dir = super::durable::parent(path).to_owned();
         drop(self.change(path, move |_| {
             super::in_place::request(&dir);
@@ -457,14 +457,14 @@ impl File for RealFile {
         self.run(|open| Ok(open.file.metadata()?.len()))
     }
 
-    /// Linux reads ahead into folios of up to a megabyte, and a later write of one byte dirties a whole
-    /// folio.
+    /// Evicts the file from the page cache. Linux reads ahead into folios of up to a megabyte, and a later
+    /// one-byte write would dirty a whole folio.
     #[cfg(target_os = "linux")]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
         self.run(|open| Ok(rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)?))
     }
 
-    /// macOS has no `posix_fadvise`.
+    /// Does nothing, because macOS has no `posix_fadvise`.
     #[cfg(not(target_os = "linux"))]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
         self.run(|_| Ok(()))

@@ -10,14 +10,15 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 /// How long a request waits for this member to apply the entry in which another member issued its token.
 pub(super) const TOKEN_WAIT_MS: u64 = 5_000;
-/// The time after which a linearizable read is sent. The entry normally arrives sooner, which saves a round
-/// trip to the leader.
+/// How long to wait for the entry before sending a linearizable read. The entry normally arrives sooner,
+/// which saves a round trip to the leader.
 const TOKEN_READ_AFTER_MS: u64 = 100;
-/// The longest interval between two checks for that entry.
+/// The maximum interval between checks for the entry that issued a token.
 pub(super) const TOKEN_POLL_MS_MAX: u64 = 64;
 
 impl MemberHandle {
-    /// Authenticates a client. It waits for a token that another member has just issued.
+    /// Authenticates a client. If another member has just issued its token, waits until this member has
+    /// applied that entry.
     ///
     /// # Errors
     /// Fails if the token is invalid.

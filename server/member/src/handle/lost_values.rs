@@ -1,7 +1,8 @@
-//! Rejects the writes that a damaged member could not apply.
+//! Rejects writes that this member could not apply because of unreadable values.
 //!
-//! A write that is in the log cannot be skipped. If it reads a value that no member has, it blocks all later
-//! writes until the directory is salvaged. If it returns one, it is applied and its response is lost.
+//! A write that is in the log cannot be skipped. If applying it requires a value that no member has, it
+//! blocks all later writes until the directory is salvaged. If only its response requires the value, the
+//! write is applied but the response is lost.
 
 use super::MemberHandle;
 use crate::admission::write_bytes;
@@ -12,8 +13,8 @@ use detcd_engine::request::{Caller, Request, RequestError};
 use detcd_engine::storage::uses_by_request;
 
 impl MemberHandle {
-    /// Fails if apply is blocked, or if the request may read a value that is known to be unreadable and still
-    /// is.
+    /// Fails if the apply loop is blocked, or if the write may read a known unreadable value that still
+    /// cannot be loaded.
     pub(super) async fn reject_doomed_write(
         &self,
         proof: &Proof,
@@ -27,7 +28,7 @@ impl MemberHandle {
             None => self.load_damaged_inputs(request).await,
         };
         match loaded {
-            // The caller may have no permission to read that key.
+            // Return a generic error that omits the key, which the caller may not have permission to read.
             Err(ReadError::Lost(_)) if self.status().auth_enabled && !self.is_root(proof).await => {
                 Err(RequestError::Corrupt.into())
             }

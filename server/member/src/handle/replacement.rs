@@ -1,4 +1,4 @@
-//! Begins the [replacement](detcd_engine::replacement) of a member. The leader does the rest.
+//! Begins the [replacement](detcd_engine::replacement) of a member. The leader performs the remaining steps.
 
 use super::MemberHandle;
 use detcd_engine::ids::MemberId;
@@ -17,13 +17,13 @@ pub(crate) enum ReplaceError {
 }
 
 impl MemberHandle {
-    /// The state after every change that was committed before the call. It needs a quorum.
+    /// Returns a state that includes every change committed before the call. Requires a quorum.
     pub(crate) async fn current_state(&self) -> Result<StateView, RequestError> {
         self.request(Request::MemberList { linearizable: true }, true).await?;
         self.state().await
     }
 
-    /// Returns the new member's ID.
+    /// Begins the replacement of a member, and returns the new member's ID.
     pub(crate) async fn begin_replacement(
         &self,
         state: &StateView,

@@ -22,11 +22,11 @@ pub(crate) struct QueuedResponse {
     pub(crate) response: WatchResponse<QueuedEvents>,
     /// The size as the engine counts it, which is 0 for large events until they are measured.
     pub(crate) size_bytes: usize,
-    /// Set if each revision gets a response of its own: the revisions of a batch's events, and the position
-    /// of the next event.
+    /// Set if the response must be split into one response per revision. Holds the revision of each event in
+    /// the batch, and the position of the next event.
     ///
-    /// etcd does that for a watcher that keeps up, and clients rely on it. The stream does it here, so that
-    /// the main loop queues one response per turn.
+    /// etcd sends one response per revision to a synced watcher, and clients rely on it. The stream does the
+    /// splitting, so that the main loop queues only one response per iteration.
     pub(crate) revisions: Option<(Arc<[i64]>, usize)>,
 }
 
@@ -66,7 +66,8 @@ pub(crate) enum WatchCall {
 pub struct WatchStream {
     id: StreamId,
     watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
-    /// Bounded by the engine's per-stream limit. Boxed, because the channel allocates 32 slots at a time.
+    /// The response queue, which the engine's per-stream limit bounds. Responses are boxed because the
+    /// channel allocates 32 slots at a time.
     responses: mpsc::UnboundedReceiver<Box<QueuedResponse>>,
     /// The next response, while its events are being loaded. Later responses wait behind it.
     front: Option<QueuedResponse>,
@@ -119,7 +120,7 @@ impl WatchStream {
         }))
     }
 
-    /// Like `recv`, but large events are left to the caller to stream. It can be cancelled and called again.
+    /// Like `recv`, but leaves large events for the caller to stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<WatchResponse<Events>, ReadError> {
         self.prepare_front().await?;
         Ok(self.take_front())
@@ -141,7 +142,7 @@ impl WatchStream {
             &mut self.front
             && let QueuedEvents::Lazy { events: lazy, .. } = events
         {
-            // Await a clone, so that this function can be cancelled and called again.
+            // Await a clone, so that this function is cancel-safe.
             let prepared = unless_stopped(&self.watches, lazy.clone()).await?;
             if let Events::Large(large) = &prepared {
                 *size_bytes = large.size_bytes;

@@ -31,16 +31,17 @@ impl MainLoop {
             observer.turn(now, &output.effects, &status);
         }
         self.sinks.logs.note(now, &output, &status, &self.sinks.metrics);
-        // This must precede the status, because a client that waits for its token looks it up as soon as the
-        // status shows the entry.
+        // Update the tokens before publishing the status, because a waiting client looks up its token as soon
+        // as the status shows the entry as applied.
         self.sinks.callers.on_changes(std::mem::take(&mut output.effects.tokens));
-        // This must precede the replies, so that a client that has its reply cannot read an older status.
+        // Publish the health and status before replying, so that a client that has its reply cannot read an
+        // older status.
         self.publish_health(output.health);
         self.record_evidence(&output);
         self.publish_gate();
         self.publish(status, output.is_on_standby);
         self.sinks.publisher.set(self.engine.read_state());
-        // This must precede the checkpoint, whose task removes the WAL segments that are not retained.
+        // Start the jobs before the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);
         if let Some(garbage) = output.garbage {
@@ -49,7 +50,7 @@ impl MainLoop {
     }
 
     fn publish(&self, status: Status, is_on_standby: bool) {
-        // I30: a client that waits for this status reads next, on another thread.
+        // I30: a client that waits for this status may immediately read the state on another thread.
         assert!(!self.sinks.publisher.is_behind(status.applied), "the status is ahead of the read state");
         self.sinks.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
         self.sinks.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
@@ -138,13 +139,14 @@ impl MainLoop {
             drop(self.sinks.log.send(LogJob::Persist(persist)));
         }
         send.into_iter().for_each(|message| self.sinks.transport.send(message));
-        // This must follow the messages, because the last one may notify a member of its removal.
+        // Update the members after sending the messages, because the last one may notify a member of its
+        // removal.
         if let Some(members) = members {
             self.sinks.addresses.set_members(&members);
             self.sinks.transport.set_members(&members);
         }
         self.assert_published();
-        // Two batches, so that replies do not wait for thousands of watchers.
+        // Wake the tasks in two batches, so that replies do not wait for thousands of watchers.
         wake_relay::batch(|| {
             replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
             reads.into_iter().for_each(|read| self.replies.answer(read.id, Completion::Read(Box::new(read))));
@@ -175,8 +177,8 @@ impl MainLoop {
         self.set_wake_at(wake_at);
     }
 
-    /// Checks I30: a client can use its response at once, on another thread. The simulator's turns are
-    /// atomic, so only this assertion can detect a violation.
+    /// Checks I30: a client can use its response immediately, on another thread. Loop iterations are atomic
+    /// in the simulator, so only this assertion can detect a violation.
     fn assert_published(&self) {
         let applied = self.engine.state().applied().0;
         assert!(!self.sinks.publisher.is_behind(applied), "responses leave ahead of the read state");

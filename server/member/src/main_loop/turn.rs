@@ -1,4 +1,4 @@
-//! The main loop's queues, and the limits on what one turn takes from them.
+//! The main loop's queues, and the limits on how much one loop iteration (a `Turn`) takes from them.
 
 use crate::clock::{BoxFuture, Clock};
 use crate::handle::{RequestCall, WatchCall};
@@ -10,8 +10,8 @@ use detcd_engine::time::Time;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
-/// The maximum number of inputs that a turn takes from one queue. It is large enough to amortize an fsync,
-/// and small enough not to delay a heartbeat.
+/// The maximum number of inputs that an iteration takes from one queue. It is large enough to amortize an
+/// fsync, and small enough not to delay a heartbeat.
 const TURN_INPUTS: usize = 1024;
 
 /// The receiving ends of the main loop's queues.
@@ -27,7 +27,7 @@ pub(crate) struct Inboxes {
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
-/// The batch of one turn. It is reused, to avoid allocations.
+/// The inputs of one loop iteration. It is reused to avoid allocations.
 #[derive(Default)]
 pub(super) struct Turn {
     pub(super) events: Vec<Event>,
@@ -35,9 +35,9 @@ pub(super) struct Turn {
     pub(super) watches: Vec<(StreamId, WatchCall)>,
     pub(super) requests: Vec<RequestCall>,
     pub(super) queries: Vec<Query>,
-    /// The previous turn left work, so this one does not wait for a timer.
+    /// Whether the previous iteration left work unfinished, so that this one does not wait for the timer.
     pub(super) is_continuation: bool,
-    /// The pending timer and its deadline. It is reused, because most turns keep the deadline and creating a
+    /// The pending timer and its deadline. It is reused, because the deadline rarely changes and creating a
     /// timer is expensive.
     timer: Option<(Time, BoxFuture<'static, ()>)>,
 }
@@ -74,7 +74,7 @@ impl Inboxes {
                 () = sleep => {}
             }
         } else {
-            // Otherwise constant input would starve the other tasks on this thread.
+            // Yield, so that a steady stream of input does not starve the other tasks on this thread.
             tokio::task::yield_now().await;
             if stop.try_recv() != Err(TryRecvError::Empty) {
                 return false;
@@ -82,8 +82,8 @@ impl Inboxes {
         }
         fill(&mut turn.events, || events.try_recv().ok());
         fill(&mut turn.peers, || peers.try_recv().ok());
-        // A lost connection closes all its streams at once, and each of their watchers costs as much as an
-        // input.
+        // Limit the number of watchers closed per iteration. A lost connection closes all its streams at
+        // once, and closing a watcher costs as much as an input.
         let mut closed = 0;
         fill(&mut turn.watches, || {
             let call = (closed < TURN_INPUTS).then(|| watches.try_recv().ok())??;
@@ -97,7 +97,7 @@ impl Inboxes {
         true
     }
 
-    /// Returns the number of inputs in this turn plus those that are still queued.
+    /// Returns the number of inputs in `turn` plus those that are still queued.
     pub(super) fn lengths(&self, turn: &Turn) -> QueueLengths {
         let Inboxes { events, peers, watches, requests, .. } = self;
         QueueLengths {
@@ -126,7 +126,7 @@ mod tests {
     use detcd_engine::request::{Caller, Request};
     use detcd_engine::watch::WatchInput;
 
-    /// The sending ends.
+    /// The sending ends of the main loop's queues.
     struct Outside {
         inputs: mpsc::UnboundedSender<Event>,
         watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
@@ -174,7 +174,7 @@ mod tests {
         outside.send(1, 20, 300);
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!(turn.len(), 321);
-        // More inputs arrive after the turn was filled.
+        // More inputs arrive after `turn` was filled.
         outside.send(4000, 50_000, 6000);
         let QueueLengths { done, messages, watches, requests } = inboxes.lengths(&turn);
         assert_eq!((done, messages, watches, requests), (4001, 0, 50_020, 6300));
@@ -212,7 +212,7 @@ mod tests {
         assert!(in_time(inboxes.wait(&mut turn, &RealClock::start(), LATER)).await);
     }
 
-    /// This holds even if inputs are pending, or if the member was dropped instead of stopped.
+    /// The loop stops even if inputs are pending, or if the member was dropped instead of stopped.
     #[tokio::test]
     async fn stop_signal_prevents_further_turns() {
         for (inputs, is_told) in [(0, true), (5, true), (5, false)] {

@@ -1,8 +1,9 @@
-//! Encodes the events of a turn once for all watchers.
+//! Encodes the events of one loop iteration once for all watchers.
 //!
-//! A small batch whose values are in memory is encoded at once, unless it has many events for few watchers.
-//! Otherwise it is loaded and encoded one response at a time, by the first stream that needs the response. A
-//! large batch is only measured that way, and each stream encodes it as its client reads.
+//! A small batch whose values are in memory is encoded immediately, unless it has many events for few
+//! watchers. Otherwise it is loaded and encoded one response at a time, by the first stream that needs the
+//! response. For a large batch, that stream only computes the size, and each stream encodes the events as its
+//! client reads.
 
 use crate::encoded_events::EncodedEvents;
 use crate::readers::{Readers, run_on};
@@ -16,10 +17,11 @@ use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A turn with at most this many responses leaves the encoding of its longer batches to the streams' threads.
-/// With more, responses that overlap would encode the same events many times.
+/// If an iteration has at most this many responses, its long batches are encoded on the streams' threads.
+/// With more responses, overlapping ones would encode the same events many times.
 const FEW_RESPONSES: usize = 8;
-/// Shorter batches take less time to encode than to hand to another thread.
+/// The minimum number of events in a long batch. Shorter batches take less time to encode than to hand to
+/// another thread.
 const LONG_BATCH_EVENTS: usize = 4;
 
 type Encode = fn(&EventBatch) -> Arc<[Bytes]>;
@@ -30,17 +32,17 @@ enum Batch {
     Large(Arc<EventBatch>, Source),
 }
 
-/// The batches of one turn.
+/// The event batches of one loop iteration.
 pub(super) struct WatchOutput<'a> {
     batches: Vec<Batch>,
-    /// Keyed by the `batch`, `first` and `end` of an `EventRange`.
+    /// The events that are prepared on demand, keyed by the `batch`, `first` and `end` of their `EventRange`.
     lazy: BTreeMap<(usize, usize, usize), LazyEvents>,
     encode: Encode,
     readers: &'a Arc<dyn Readers>,
 }
 
 impl<'a> WatchOutput<'a> {
-    /// Each batch is paired with the result of `LargeEvents::is_large`.
+    /// Prepares the batches, each of which is paired with the result of `LargeEvents::is_large`.
     pub(super) fn new(
         batches: impl Iterator<Item = (EventBatch, bool)>,
         responses: usize,
@@ -102,7 +104,7 @@ impl<'a> WatchOutput<'a> {
     }
 }
 
-/// Finds the responses of watchers that keep up: those whose events were all applied in this turn.
+/// Identifies responses for synced watchers: those whose events were all applied in this loop iteration.
 pub(super) struct NewRevisions<'a> {
     earlier_revision: i64,
     batches: &'a [EventBatch],
@@ -115,8 +117,8 @@ impl<'a> NewRevisions<'a> {
         NewRevisions { earlier_revision, batches, revisions: BTreeMap::new() }
     }
 
-    /// If `response` is for a watcher that keeps up, sets its revision to that of its last event, as etcd
-    /// does, and returns the value for `QueuedResponse::revisions`.
+    /// If `response` is for a synced watcher, sets its revision to that of its last event, as etcd does, and
+    /// returns the value for `QueuedResponse::revisions`.
     pub(super) fn separate(
         &mut self,
         response: &mut WatchResponse<EventRange>,

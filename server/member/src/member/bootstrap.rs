@@ -23,9 +23,9 @@ pub struct Bootstrap {
     /// The other members of `--initial-cluster`. Only their URLs are known.
     pub peers: Vec<Member>,
     pub data_dir: PathBuf,
-    /// The request timeout of the members.
+    /// The request timeout that the cluster's members use.
     pub request_timeout_ms: u64,
-    /// Random, and new for each process.
+    /// A random value that is unique to this process.
     pub nonce: u64,
 }
 
@@ -40,8 +40,8 @@ pub struct Place {
     pub is_granted: bool,
 }
 
-/// Inspects a directory without locking it. Returns `None` if it contains a member's files, which must be
-/// opened to decide.
+/// Inspects a data directory without locking it. Returns `None` if it contains a member's files, in which
+/// case the caller must open it to decide how to start.
 pub async fn examine(disk: &dyn Disk, dir: &Path) -> Result<Option<Directory<'static>>, DataDirError> {
     Ok(match DataDir::is_removed(disk, dir).await? {
         None => Some(Directory::Empty),
@@ -51,11 +51,11 @@ pub async fn examine(disk: &dyn Disk, dir: &Path) -> Result<Option<Directory<'st
 }
 
 impl Bootstrap {
-    /// Determines the member's place, without a timeout. Returns `None` if the directory changes in the
-    /// meantime, for example because its volume is mounted late.
+    /// Determines the member's cluster and ID, without a timeout. Returns `None` if the directory changes in
+    /// the meantime, for example because its volume is mounted late.
     ///
-    /// `ask` requests a peer's member list. While `announce` is polled, it reports to other founders that
-    /// this member has no data.
+    /// `ask` requests a peer's member list. While `announce` is polled, it reports to the other initial
+    /// members that this member has no data.
     pub async fn find_place<F: Future<Output = Peer>>(
         &self,
         directory: Directory<'static>,
@@ -135,7 +135,8 @@ impl Bootstrap {
                 return start;
             }
             let (place, peer) = responses.next().await.expect("an undecided start has a pending peer");
-            // Keep a founder's earlier response, because it is unreachable while it creates its directory.
+            // Keep a peer's earlier response, because an initial member is unreachable while it creates its
+            // directory.
             if !matches!(peer, Peer::Unreachable) || matches!(peers[place], Peer::Pending) {
                 peers[place] = peer;
             }

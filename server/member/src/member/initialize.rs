@@ -1,5 +1,5 @@
-//! Locks a data directory, and initializes it on a first start. The member and cluster IDs come from the
-//! configuration then, and only from the directory afterwards.
+//! Locks a data directory, and initializes it on a first start. The first start takes the member and cluster
+//! IDs from the configuration; later starts read them from the directory.
 //!
 //! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A
 //! joining member starts empty at index 0, and receives the leader's snapshot before it serves clients.
@@ -25,8 +25,8 @@ const WITNESS_SEGMENT_BYTES: u64 = 1024 * 1024;
 
 /// The parameters for opening a data directory, and for initializing an empty one.
 pub(super) struct Opening {
-    /// The incarnation and boot count are taken from the data directory, as are the member and cluster IDs
-    /// once it is initialized.
+    /// The engine configuration. Its incarnation and boot count are overridden by the data directory, as are
+    /// the member and cluster IDs once the directory is initialized.
     pub(super) engine: Config,
     pub(super) data_dir: PathBuf,
     pub(super) wal_segment_bytes: u64,
@@ -34,11 +34,11 @@ pub(super) struct Opening {
     pub(super) first: Option<State>,
     /// Whether the other members are lost, and this one continues as a single-member cluster.
     pub(super) is_survivor: bool,
-    /// Whether the survivor begins a replacement of each lost member.
+    /// With `is_survivor`, whether to begin a replacement of each lost member, so that it can rejoin.
     pub(super) reserves_slots: bool,
     /// Whether to open the directory even if its member was removed.
     pub(super) ignores_removal: bool,
-    /// As in `Options`.
+    /// See `Options::may_restart`.
     pub(super) may_restart: bool,
     pub(super) limits: Limits,
 }

@@ -46,7 +46,8 @@ pub(super) enum Comparison {
     /// The running member lacks this entry, which may have been acknowledged.
     Lacks(u64),
     Complete,
-    /// The running member has a release before 0.1.2, or does not recognize this directory.
+    /// The running member rejected the request: it runs a release before 0.1.2, or does not recognize this
+    /// directory.
     Refused,
     Failed(String),
 }
@@ -61,7 +62,8 @@ pub struct Summary {
     pub term: u64,
     pub index: u64,
     pub revision: i64,
-    /// False for a witness, and until a joining member has received its snapshot.
+    /// Whether the directory holds data. False for a witness, and until a joining member has received its
+    /// snapshot.
     pub has_data: bool,
     /// The member is the only voter both before and after the uncommitted entries, so it needs no other
     /// member's vote.
@@ -70,7 +72,7 @@ pub struct Summary {
     pub is_unused: bool,
     /// The member has learned of its removal from its log or from a peer.
     pub is_removed: bool,
-    /// A leader has shown that the WAL lacks entries which this member acknowledged.
+    /// The member has learned from a leader that its WAL lacks entries which it had acknowledged.
     pub has_lost_entries: bool,
     /// The member has detected a conflicting history.
     pub has_conflict: bool,
@@ -203,7 +205,7 @@ async fn summarize(
     })
 }
 
-/// Does the work of `--force-new-cluster`, and keeps a place for each of the other members.
+/// Applies `--force-new-cluster`, and reserves a slot for each of the other members to rejoin.
 pub(super) fn take_over_quorum<'a>(
     target: &'a Target,
     deps: &'a Deps,

@@ -33,8 +33,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The minimum time between a start that tried to fetch the state and the next attempt, which would probably
-/// fail too if made sooner.
+/// The minimum interval between two restarts to fetch a peer's state. An earlier retry would probably fail
+/// too.
 const REFETCH_INTERVAL_MS: u64 = 600_000;
 
 /// The result of opening a data directory.
@@ -53,7 +53,8 @@ pub(super) struct Recovery {
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
     pub(super) evidence: Evidence,
-    /// When the pause of `Restarts` ends. `None` if the host cannot restart the member.
+    /// The time from which the member may restart again to free memory for a snapshot (see `Restarts`).
+    /// `None` if the host cannot restart the member.
     pub(super) restarts_from: Option<Time>,
 }
 
@@ -66,7 +67,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let snap = data_dir.snap();
     snapshot_file::sync_names(&**disk, &snap).await?;
     let store = ValueStore::open(disk, &snap, opening.limits).await?;
-    // Free the leftovers of an interrupted conversion or transfer, because the next one may need the space.
+    // Delete the files left by an interrupted conversion or transfer, because a retry may need the space.
     store.collect(&store.unused()).await?;
     let (transport, election_timeout_ms) = (Arc::clone(transport), opening.engine.election_timeout_ms);
     let peers =
@@ -143,7 +144,8 @@ async fn rename_damaged(
     Ok(())
 }
 
-/// Returns the files, and whether the member must stay out of its cluster.
+/// Reads the member's files, repairing them if necessary. Also returns whether the member must stay isolated
+/// from its cluster.
 async fn read_or_repair(
     opening: &Opening,
     files: &Refetch<'_>,
@@ -158,7 +160,7 @@ async fn read_or_repair(
     let is_corrupt =
         read.as_ref().is_err_and(is_corruption) || has_corrupt_version(files, read.as_ref().err()).await;
     let read = match read {
-        // No peer can help, for example with a failing disk or with files of a later release.
+        // Only corruption can be repaired from peers, not a failing disk or files from a later release.
         Err(error) if !is_corrupt => return Err(error),
         read => read,
     };
@@ -233,7 +235,8 @@ pub(super) fn read_files<'a>(
     })
 }
 
-/// `None` if an entry that does not fit in `log_bytes_max` needs an unreadable value.
+/// Makes one attempt to load a snapshot and replay the WAL. Returns `None` if an entry that does not fit in
+/// `log_bytes_max` needs an unreadable value.
 async fn read_once(
     opening: &Opening,
     files: &Refetch<'_>,
@@ -268,8 +271,8 @@ async fn read_once(
         Ok(()) => {}
         Err(RereadError::Wal(error)) => return Err(error.into()),
         Err(RereadError::Replay(error)) => return Err(rejected(error)),
-        // Only a running member can repair the value, and its peers may be waiting for values from this
-        // member.
+        // Defer the replay until the member is running. Only then can it repair the value, and its peers may
+        // be waiting for values from it.
         Err(RereadError::Value(error)) => {
             probe!("replay_left_to_engine");
             tracing::warn!(%error, "failed to read a value during WAL replay; keeping the WAL in memory");
@@ -309,7 +312,7 @@ async fn repair(
     let old_files = OldFiles::list(&**files.disk, &data_dir.member()).await?;
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
     let mut log = Fragments::new(names.iter().map(|name| (name.index, name.term)).collect());
-    // Entries of two histories must not be mixed, so none is used.
+    // If the checksum chain is broken, the segments may be from different histories, so ignore all of them.
     if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
         log = wal::read_fragments(&**files.disk, files.wal, log).await?;
     }
@@ -383,7 +386,7 @@ async fn set_aside(files: &Refetch<'_>, old_files: &OldFiles, boot: u32) -> Resu
     Ok(())
 }
 
-/// No start needs the WAL up to this index, even if it falls back to the older snapshot.
+/// Returns the index up to which startup does not need the WAL, even if it falls back to the older snapshot.
 fn obsolete_index(names: &[SnapshotName]) -> u64 {
     names.iter().rev().nth(1).map_or(0, |name| name.index)
 }

@@ -19,7 +19,8 @@ pub struct Options {
     /// the WAL is retained for it up to a size that depends on the state.
     #[doc(hidden)]
     pub catch_up_entries: Option<u64>,
-    /// The member was restored, and holds its leases until applications use them.
+    /// Whether the member was restored from a backup and keeps its leases from expiring until applications
+    /// use them.
     #[doc(hidden)]
     pub is_on_standby: bool,
     /// `--leader-priority`.
@@ -28,7 +29,7 @@ pub struct Options {
     /// `--compact-on-pressure`.
     #[doc(hidden)]
     pub compacts_on_pressure: bool,
-    /// The host starts the member again after a `MemberError::planned_restart`.
+    /// Whether the host restarts the member after a `MemberError::planned_restart`.
     #[doc(hidden)]
     pub may_restart: bool,
 }

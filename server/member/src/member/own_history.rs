@@ -29,8 +29,8 @@ impl OwnHistory {
         for name in names {
             parts.extend(snapshot_file::history(disk, &name.path(snap)).await);
         }
-        // A manifest whose history is corrupt has only its position, but an older one may contain the ID of
-        // that term.
+        // If a manifest's history is corrupt, only its index and term are known. An older manifest may supply
+        // the ID of that term.
         let identified = parts.iter().rev().map(|part| part.identified_by(&parts)).collect::<Vec<_>>();
         let mut parts = Vec::from_iter(identified.into_iter().chain(log.committed(&parts)));
         parts.sort_by_key(History::last_index);
@@ -45,8 +45,8 @@ impl OwnHistory {
         let relations = || self.0.iter().map(|part| part.compare(other));
         let fork = relations().find(|relation| relation.fork_index().is_some());
         match (relations().next_back(), fork) {
-            // The last part covers the others, so the manifest that differs does not belong to this member's
-            // log.
+            // The last part covers the others and matches, so the mismatch comes from a stray manifest that
+            // does not belong to this member's log.
             (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => {
                 probe!("stray_manifest_met_in_repair");
                 Relation::Unknown

@@ -1,10 +1,10 @@
 //! The commands of `detcd recover`, for the server and the simulator.
 //!
-//! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup
-//! (`restore`). That state has a place for every other member, which takes it with `join`.
+//! Exactly one member determines the state that the cluster continues from: its own log (`quorum`) or a
+//! backup (`restore`). That state reserves a slot for every other member, which claims it with `join`.
 //!
 //! Each command inspects the directory and the peers without writing, evaluates the results with `decide`,
-//! prints its plan, and [swaps](swap) a new member in.
+//! prints its plan, and [swaps](swap) in a new member directory.
 
 mod decide;
 mod join;
@@ -68,14 +68,14 @@ pub trait Host {
     /// Returns the dependencies for one operation, which may close the disk. A new WAL is created in
     /// `wal_dir`.
     fn deps(&self, wal_dir: Option<&Path>) -> Result<Deps, Box<dyn Error>>;
-    /// Like `deps`, with a future that serves the transport's donor at the peer URLs.
+    /// Like `deps`, and also returns a future that serves Repair requests from peers on the peer URLs.
     fn listen(&self) -> Outcome<'_, (Deps, LocalBoxFuture<'_, ()>)>;
     fn probe(&self, url: Url) -> LocalBoxFuture<'_, Peer>;
     /// Returns the configured peer URLs in the form in which `cluster` has registered them.
     fn registered_urls<'a>(&'a self, cluster: &'a InitialCluster) -> LocalBoxFuture<'a, Vec<String>>;
     /// Creates the data directory and the WAL directory if they are missing.
     fn create_directories(&self) -> Result<(), String>;
-    /// Makes a complete successor directory accessible to the user that the member runs as.
+    /// Makes the finished replacement directory accessible to the user that the member runs as.
     fn hand_over(&self, staged: &Target) -> Result<(), String>;
     fn print(&self, line: &str);
     /// Shows progress until the returned callback is dropped.
@@ -130,7 +130,8 @@ impl<'a> Recovery<'a> {
         Box::pin(async move {
             let Target { data_dir, wal_dir, .. } = &self.stored;
             let disk = Overlay::on(self.host.deps(wal_dir.as_deref())?.disk);
-            // A member that another survivor has removed can still be chosen.
+            // Ignore the removal marker (in the overlay only): a member that a quorum recovery on another
+            // member has removed can still be recovered from.
             disk.remove(&data_dir.join("member/removed")).await?;
             let progress = self.host.progress("checking values");
             let Salvage { losses, repairs, .. } = Salvage::examine(&disk, data_dir, &*progress).await?;
@@ -148,7 +149,7 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Fails on a risk, unless `--force` is set.
+    /// Returns an error if there is a risk, unless `--force` is set.
     fn accept(&self, risk: Option<Risk>) -> Result<(), String> {
         let Some(Risk { finding, remedy }) = risk else { return Ok(()) };
         if !self.is_forced {

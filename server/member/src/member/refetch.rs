@@ -1,11 +1,11 @@
 //! Repairs corrupt index runs, manifests and WAL segments from peers, before the member starts.
 //!
 //! A corrupt WAL is rewritten with entries from any member (`detcd_engine::wal::repair`). If that is not
-//! enough, the member fetches a peer's state (`detcd_engine::cluster::recovery`). I24: it stays down until
-//! then, and so cannot vote.
+//! enough, the member fetches a peer's state (`detcd_engine::cluster::recovery`). I24: the member stays down
+//! until the repair completes, and so cannot vote.
 //!
-//! I34: a state replaces this member's only if it continues its history. If that is unknown, the old files
-//! are copied first.
+//! I34: a peer's state replaces this member's only if it continues this member's history. If that is unknown,
+//! the old files are copied first.
 
 use super::own_history::OwnHistory;
 use crate::disk::{Disk, DiskError};
@@ -31,7 +31,7 @@ use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The timeouts for finding a source and for each piece of its state, in election timeouts.
+/// The timeouts for finding a source and for each chunk of its state, in election timeouts.
 const SEARCH_TIMEOUTS: u64 = 15;
 const CHUNK_TIMEOUTS: u64 = 60;
 const RETRY_MS: u64 = 500;
@@ -154,7 +154,8 @@ impl Refetch<'_> {
             RefetchError::Peers(format!("{problem}{causes}"))
         };
         if let Some(newest) = recovery::newest(&reports) {
-            // That member may lag, so the next attempt also queries the members that it lists.
+            // The most up-to-date respondent may itself lag, so the next attempt also queries the members
+            // that it lists.
             let current = newest.members.iter().filter(|member| member.id != me);
             members.retain(|known| {
                 known.id != MemberId(0) && current.clone().all(|member| member.id != known.id)
@@ -166,8 +167,8 @@ impl Refetch<'_> {
             Remains { hard_state: log.hard_state(), base_index: suffix.as_ref().map(|suffix| suffix.base.0) };
         let plan = recovery::plan(me, remains, &reports, &repairing)
             .map_err(|obstacle| refusal(&obstacle.to_string()))?;
-        // A peer serves no entries between its own repair and its start, so it may have missed the first
-        // request.
+        // Request the entries again. A peer serves none between its own repair and its start, so it may have
+        // missed the first request.
         let mut running = members.clone();
         running.retain(|member| reports.iter().any(|report| report.member == member.id));
         if !needs_state && let Some(log) = self.peers.complete(&running, log).await {

@@ -45,14 +45,14 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use {backup::Backup, gaps::OnLostEntry};
 
-/// The filler for each byte of a lost value that a WAL entry reads.
+/// The byte that fills the substitute for a lost value when a WAL entry reads it.
 const FILLER: u8 = 0xf5;
 
 /// Why a directory was not salvaged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SalvageError {
-    /// Nothing can be saved without a manifest, or the backup contradicts the index runs.
+    /// The index cannot be rebuilt: the manifest is corrupt, or the backup contradicts the index runs.
     #[error("cannot salvage this member, because {} is corrupt: {cause}; use another member's data directory, or restore a backup", path.display())]
     NoIndex {
         /// The manifest or the index run.
@@ -106,8 +106,8 @@ pub struct Losses {
     pub keys: Vec<(Bytes, i64)>,
     /// The number of lost values that were already overwritten or deleted.
     pub old_versions: u64,
-    /// The lost keys that writes in the WAL copy or compare by order, each with the revision before the
-    /// write. The write is applied as if the key had another value.
+    /// The lost keys whose values a write in the WAL copies or uses in an ordered comparison, each with the
+    /// revision before the write. The write is applied with a substitute value.
     pub reads: Vec<(Bytes, i64)>,
     /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost, except
     /// in `later_entries` if those are applied.
@@ -257,7 +257,7 @@ impl Salvage {
         let mut has_joined = false;
         for entry in entries {
             self.apply(entry).await?;
-            // The revision is right unless an earlier write has depended on a lost key.
+            // The store's revision is accurate unless an earlier write depended on a lost key.
             let is_at_revision =
                 last_change.as_ref().map(RecordRef::mod_revision) == Some(self.state.store().revision());
             let is_certain = is_at_revision || candidates.len() == 1;
@@ -358,8 +358,8 @@ impl Salvage {
         Ok(())
     }
 
-    /// Returns the record that an entry reads in place of a lost value: the original if a compare contains
-    /// it, or else filler.
+    /// Returns a substitute for a lost value that `entry` reads: the original value if a compare operand
+    /// matches its hash, or else filler bytes.
     fn substitute(&mut self, stub: &RecordRef, entry: &LogEntry) -> RecordRef {
         let (uses, filler) =
             (uses_by_entry(entry, stub.key()), Bytes::from(vec![FILLER; stub.value_bytes()]));

@@ -38,8 +38,8 @@ const QUERY_QUEUE_CAPACITY: usize = 64;
 const SNAPSHOT_QUOTAS_MAX: u64 = 2;
 const SNAPSHOT_LIMIT_BYTES_MIN: u64 = 8 * 1024 * 1024 * 1024;
 
-/// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages
-/// stay resident.
+/// Opens the data directory and starts the member. The future is boxed, because otherwise each caller would
+/// compile it again and copy it onto its stack, whose pages stay resident.
 pub(super) fn open_and_start(
     mut opening: Opening,
     setup: Setup,
@@ -278,7 +278,8 @@ fn snapshot_bytes_max(quota_bytes: u64) -> u64 {
 mod tests {
     use super::snapshot_bytes_max;
 
-    /// Peers may have larger quotas, and a snapshot is larger than its state.
+    /// The limit exceeds the quota because peers may have larger quotas, and a snapshot is larger than its
+    /// state.
     #[test]
     fn snapshot_limit_is_twice_quota_and_at_least_8_gib() {
         let gigabytes = |count: u64| count << 30;

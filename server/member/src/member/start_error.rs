@@ -57,7 +57,7 @@ pub enum StartError {
         /// The data that this release cannot read.
         cause: TooNew,
     },
-    /// The WAL and the snapshot are inconsistent. One of them was damaged or replaced, but it is unknown
+    /// The WAL and the snapshot are inconsistent. One of them was corrupted or replaced, but it is unknown
     /// which.
     #[error("{} and {} are inconsistent: {cause}; {NEXT_STEP_OF_A_LOSS}", log.display(), snapshot.display())]
     Replay {

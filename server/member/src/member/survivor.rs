@@ -41,7 +41,7 @@ pub(super) async fn provide_values(
             }
         })?;
         provided.into_iter().for_each(|provided| recovered.state.provide(provided));
-        // The function `of` reports this error later.
+        // Stop at the error, which `survivor::of` reports later.
         if apply_offline(&mut ahead, entry).is_err() {
             break;
         }

@@ -1,11 +1,11 @@
-//! Decides which reservations are granted. It has no I/O, clock or lock.
+//! Decides which memory reservations are granted. It has no I/O, clock or lock.
 //!
 //! Each [`Use`] has a part of the capacity, with two lanes:
 //!
-//! - *In turn*: reservations are granted in the order of a fair queue, so none starves. If the lane is empty,
-//!   one of any size is granted.
-//! - *Overtaking*: the smallest waiting reservation is granted if it leaves as much free as it takes. Large
-//!   ones can therefore not fill this lane for smaller ones, at any size.
+//! - `Fifo`: reservations are granted in fair-queue order, so none starves. An unused lane grants a
+//!   reservation of any size, except for `Use::Responses`.
+//! - `Overtaking`: the smallest waiting reservation is granted if it takes at most half of the lane's free
+//!   space. Larger reservations therefore always leave capacity for smaller ones.
 
 use super::Use;
 use crate::admission::queue::{FairQueue, Flow, Ticket};
@@ -28,7 +28,7 @@ pub(super) enum ReservationState {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// Indexed by `Lane`.
+    /// The granted bytes, indexed by `Lane`.
     used_bytes: [u64; 2],
     queue: FairQueue<()>,
     /// The reservations in `queue`, ordered by size.
@@ -83,7 +83,8 @@ impl Ledger {
                 used_bytes + size_bytes <= lane_bytes
                     && self.reserved_bytes() + self.unreserved_bytes + size_bytes <= self.capacity_bytes
             }
-            // Neither waiting requests nor one oversized reservation may close this lane.
+            // Ignore unreserved memory and cap each use at its part, so that neither queued requests nor one
+            // oversized reservation can block this lane.
             Lane::Overtaking => {
                 let within_parts = Use::ALL.map(|other| self.used_bytes(other).min(self.part_bytes(other)));
                 used_bytes + 2 * size_bytes <= lane_bytes
@@ -146,7 +147,7 @@ impl Ledger {
             while let Some((ticket, size_bytes)) = self.parts[purpose as usize].queue.first()
                 && self.fits(purpose, Lane::Fifo, size_bytes)
             {
-                // Unlike a removal, this advances the queue's virtual time.
+                // Use `pop_if` because, unlike a plain removal, it advances the fair queue's virtual time.
                 self.parts[purpose as usize].queue.pop_if(|_| true);
                 self.grant(purpose, Lane::Fifo, size_bytes, ticket);
             }

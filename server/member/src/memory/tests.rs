@@ -157,7 +157,7 @@ fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
                 assert!(!could_overtake, "{waiting:?} wait behind larger ones with {replay}");
             }
         }
-        // Nothing starves, although every reservation that ends is followed by a small one.
+        // Check that a steady stream of small reservations does not starve the waiting ones.
         let (Clients { account, mut all, .. }, mut small) = (clients, Vec::new());
         for round in 0.. {
             assert!(round < 5000, "{} reservations starve with {replay}", all.len());

@@ -46,7 +46,8 @@ impl Donor for Repairer {
                 _ = responses.send(Err(error)).await;
             }
         });
-        // A report measures how long its own task waits, so it must not run behind background work.
+        // Run reports on the main runtime. A report measures its own scheduling delay, so it must not queue
+        // behind background work.
         drop(if is_report { tokio::spawn(task) } else { readers.spawn(task) });
         ReceiverStream::new(queue).boxed()
     }
@@ -58,7 +59,8 @@ impl Repairer {
         let mut state = member.state().await.map_err(io::Error::other)?;
         let is_applicant = matches!(request.wanted, Some(Wanted::Place(_)));
         let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
-        // A removed member also gets the history in response to its Raft messages.
+        // A removed member may request the history, because it also receives it in response to its Raft
+        // messages.
         let is_known = recorded == Some(Incarnation(request.incarnation))
             || matches!(request.wanted, Some(Wanted::History(_))) && state.removed().contains(&from);
         if !is_applicant && (request.cluster != member.cluster.0 || !is_known) {
@@ -79,7 +81,8 @@ impl Repairer {
                 let report = doctor::report(member, interval_ms.min(*doctor::INTERVALS_MS.end())).await;
                 response.piece = report.encode_to_vec().into();
             }
-            // I26. A witness's empty entries and state must not be mistaken for data either.
+            // I26: a witness has no data, and its empty entries and state must not be served as if they were
+            // data.
             _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
             _ if member.health().has_conflict => return Err(io::Error::other("it has another history")),
             Wanted::Place(application) => response.placement = Some(self.place(application).await?),
@@ -140,8 +143,8 @@ impl Repairer {
         }
     }
 
-    /// I24: a state that includes every entry that the caller can have acknowledged and that can still be
-    /// committed.
+    /// I24: returns a state that includes every entry that the caller may have acknowledged and that can
+    /// still be committed. Fails unless this member is the leader.
     async fn state_after_whole_log(&self) -> io::Result<StateView> {
         let member = self.member.on_behalf_of(Proof::OfTheProcess);
         let before = member.status();

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// A response ends with the entry that reaches this size.
+/// The target size of a response. The last entry may take it over this size.
 const RESPONSE_BYTES: usize = 256 * 1024;
 
 /// The intact entries of a member that has not started. They are served until this is dropped.
@@ -25,7 +25,7 @@ pub(crate) struct Offer {
     member: MemberId,
     callers: BTreeMap<MemberId, Incarnation>,
     identities: Identities,
-    /// Sorted by index.
+    /// The entries, sorted by index.
     entries: Vec<LinkedEntry>,
 }
 

@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-/// Startup needs one of the two newest snapshots and the WAL after it, so two new snapshots make all older
-/// files obsolete.
+/// The number of new snapshots that make all older files obsolete. Startup needs only one of the two newest
+/// snapshots and the WAL after it.
 pub(super) const SNAPSHOTS_KEPT: u8 = 2;
 const CHECK_INTERVAL_MS: u64 = 2000;
 /// The interval between requests to replace the same files.
@@ -77,8 +77,8 @@ impl MissingFiles {
             tracing::info!("an index run has no current parity file; writing a new index");
             self.member.report(StorageEvent::IndexCorrupt);
         }
-        // The stamps taken before the last two checks, if those passed. One is not enough, because timestamps
-        // can be as coarse as a second.
+        // The file stamps (`FilesAtRest::stamp`) taken before the last two checks, if those passed. Two are
+        // needed because file timestamps can be as coarse as a second.
         let mut passed = [None; 2];
         loop {
             let stamp = self.files.stamp().await;
@@ -169,7 +169,7 @@ impl MissingFiles {
                                 .await?,
                     )
                 });
-            // A disk that hangs must not delay the transfer of leadership.
+            // Bound the check with a timeout, so that a hung disk does not delay the leadership transfer.
             tokio::select! {
                 biased;
                 is_whole = is_whole => if is_whole.unwrap_or(true) { return },
@@ -194,7 +194,7 @@ impl MissingFiles {
         }
     }
 
-    /// `None` once the member has stopped.
+    /// Returns the value files of the current state, or `None` once the member has stopped.
     async fn values(&self) -> Option<Values> {
         Some(self.member.state().await.ok()?.store().values().clone())
     }

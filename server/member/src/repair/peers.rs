@@ -62,8 +62,8 @@ impl Peers {
         }
     }
 
-    /// The timeout is longer for a starting member, which also has to connect. That can involve DNS lookups
-    /// at both ends.
+    /// Returns the timeout for a response. It is longer for a starting member, which must also connect,
+    /// possibly with DNS lookups at both ends.
     pub(super) fn response_timeout_ms(&self) -> u64 {
         self.timeouts_ms(if self.is_starting { 6 } else { 3 })
     }

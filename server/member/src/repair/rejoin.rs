@@ -1,4 +1,4 @@
-//! `--auto-rejoin`: a member with an empty data directory requests a place in the cluster from a running
+//! `--auto-rejoin`: a member with an empty data directory (the applicant) requests a member ID from a running
 //! member.
 //!
 //! The applicant has no ID or incarnation, so it is authenticated by its address: the running member calls
@@ -23,14 +23,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const RETRY_MS: u64 = 300;
 const LOG_INTERVAL_MS: u64 = 5000;
 
-/// A member that has no data. It writes nothing until it has a place, so it can be interrupted at any time.
+/// A member without data that is requesting to rejoin. It writes nothing until it is granted an ID, so it can
+/// be interrupted at any time.
 #[derive(Debug)]
 pub struct Applicant {
     /// `--initial-advertise-peer-urls`.
     pub peer_urls: Vec<String>,
-    /// Random, and new for each process.
+    /// A random value that is unique to this process.
     pub nonce: u64,
-    /// The request timeout of the members. Serving one call takes up to three requests.
+    /// The request timeout that the cluster's members use. Serving one call takes up to three requests.
     pub request_timeout_ms: u64,
 }
 
@@ -61,8 +62,8 @@ impl Applicant {
         (InitialCluster { members, id: ClusterId(placement.cluster) }, MemberId(placement.member))
     }
 
-    /// The calls to all peers share `old_member`, so that the applicant never takes an ID that it has asked
-    /// another peer to replace.
+    /// Requests an ID from one peer until it is granted. The calls to all peers share `old_member`, so that
+    /// the applicant never takes an ID that it has asked another peer to replace.
     async fn apply_to(
         &self,
         peer: &Member,
@@ -104,7 +105,8 @@ impl Repairer {
         let Application { peer_urls, nonce, old_member } = application;
         let member = self.member.on_behalf_of(Proof::OfTheProcess);
         let mut state = member.state().await.map_err(io::Error::other)?;
-        // The second voter of a cluster is needed for its quorum.
+        // If the applicant is the second of two voters, there is no quorum without it, so the local state
+        // must suffice.
         let is_second_voter = state.members().values().filter(|member| !member.is_learner).count() == 2
             && !state.is_joining()
             && rejoin::registered_at(state.replacements(), &peer_urls)

@@ -1,5 +1,5 @@
-//! Requests the other members' reports for the doctor. The Repair service carries them because it
-//! authenticates members.
+//! Requests the other members' diagnostic reports for the `doctor` command. They use the Repair service
+//! because it authenticates members.
 
 use super::Repairer;
 use crate::clock::BoxFuture;

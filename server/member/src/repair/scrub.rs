@@ -32,11 +32,11 @@ pub use super::missing_files::MissingFiles;
 /// `PAUSE_MS_MIN`.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS_MIN: u64 = 20_000;
-/// Without `--corrupt-check-time`, files are read at this average rate, which is negligible even for an SD
-/// card, but at least once a day.
+/// Without `--corrupt-check-time`, files are checked at this average rate, which is negligible even for an SD
+/// card. A check still runs at least once a day.
 const FILE_BYTES_PER_MS: u64 = 16;
 const FILE_PERIOD_MS_MAX: u64 = 24 * 3_600_000;
-/// The most versions that are checked between two pauses.
+/// The maximum number of versions to check between two pauses.
 const VERIFIED_VERSIONS_MAX: usize = 4096;
 /// Values are checked at about 100 MB/s.
 const VERIFIED_BYTES_PER_MS: usize = 100_000;
@@ -101,7 +101,7 @@ async fn check(
     Ok(None)
 }
 
-/// Checks the files once, and triggers the replacement of damaged ones.
+/// Checks the files once, and triggers the replacement of corrupt ones.
 pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     check_files(member, files, true).await;
 }

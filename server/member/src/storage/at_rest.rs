@@ -44,8 +44,8 @@ pub struct DamagedFile {
 }
 
 impl FilesAtRest {
-    /// Returns once the member or WAL path resolves to a different directory. Writes detect this themselves,
-    /// but an idle member must not stay ready either.
+    /// Returns an error once the member or WAL path resolves to a different directory. Writes also detect
+    /// this, but an idle member needs this periodic check to stop reporting that it is ready.
     #[doc(hidden)]
     pub async fn moved(self) -> DiskError {
         loop {
@@ -53,7 +53,7 @@ impl FilesAtRest {
             // Check the parent too, because with `--wal-dir` a copy of the member's directory links to the
             // same WAL.
             let checks = self.wal.dir.ancestors().take(2).map(|dir| (dir, self.disk.pin(dir)));
-            // Both are queued before the first is awaited, so the disk's thread wakes once.
+            // Queue both checks before awaiting the first, so that the disk thread wakes only once.
             for (dir, check) in Vec::from_iter(checks) {
                 if let Err(error) = check.await.context("use", dir) {
                     return error;
@@ -79,7 +79,7 @@ impl FilesAtRest {
         let before = seen().clone();
         let listed = match snapshot_file::list(&*self.disk, &self.snap).await {
             Err(error) if error.cause.kind() == io::ErrorKind::NotFound => {
-                // This fails if the member's whole directory is gone.
+                // Recreate the snapshot directory. This fails if the whole member directory is gone.
                 self.disk.create_dir(&self.snap).await.context("create", &self.snap)?;
                 self.disk.sync_dir(self.member_dir()).await.context("sync", self.member_dir())?;
                 Vec::new()
@@ -115,8 +115,8 @@ impl FilesAtRest {
         Ok([self.list_snapshots().await?.1, self.list_segments().await?.1].concat())
     }
 
-    /// Reads all snapshots and WAL segments, and returns the damaged ones. Files that the member removes in
-    /// the meantime are ignored.
+    /// Reads all snapshots and WAL segments, and returns the corrupt or missing ones. Files that the member
+    /// removes in the meantime are ignored.
     ///
     /// # Errors
     /// Fails if a directory cannot be read.

@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The temporary name of this member's own manifests.
+/// The temporary file name for manifests that this member writes itself.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 
 /// Writes the manifest of a flushed state and renames it into place.
@@ -29,8 +29,9 @@ pub(crate) async fn write_manifest(
     file.name(name).await.map(drop)
 }
 
-/// Whether a checkpoint of this state frees more space than the state has grown by. A member with a full disk
-/// still applies the puts that other members accept, and would otherwise spend its reserve on them.
+/// Whether a checkpoint of this state frees at least as much space as the state has grown by. A member with a
+/// full disk still applies the puts that other members accept, and must not use up its disk reserve to flush
+/// them.
 pub(crate) async fn frees_space(store: &ValueStore, state: &StateView) -> bool {
     let unused_bytes = store.unused_bytes().await;
     let has_garbage = reclaimable_bytes(state) >= store.limits().buffer_bytes / 2 || unused_bytes > 0;
@@ -71,7 +72,7 @@ pub(crate) async fn clean_up(
                 }
                 publish(update);
             }
-            // The other files can still be freed.
+            // Skip the corrupt file and continue with the others.
             Err(error) if error.cause.kind() == io::ErrorKind::InvalidData => {
                 tracing::error!(%error, "failed to rewrite a value file");
             }
@@ -89,7 +90,7 @@ pub(crate) async fn clean_up(
     Ok(())
 }
 
-/// Scans the index on the reader threads, a step at a time.
+/// Plans the rewrites by scanning the index incrementally on the reader threads.
 async fn plan(mut cleanup: Cleanup, readers: &dyn Readers) -> Vec<Rewrite> {
     loop {
         let (job, done) = job_with_result(move || (cleanup.step(), cleanup));

@@ -35,7 +35,7 @@ pub const OLD_PLACEHOLDER: &[u8] =
 
 /// The format version of the directory, including its WAL and snapshots. Earlier formats are converted.
 pub const FORMAT: u32 = 5;
-/// The name of the marker file which indicates that the state or the WAL may contain a gate.
+/// The name of the marker file indicating that the state or the WAL may contain a cutover gate.
 #[doc(hidden)]
 pub const GATE_MARKER: &str = Marker::Gate.name();
 const TITLE: &str = "detcd data directory";
@@ -53,7 +53,8 @@ pub struct Meta {
     pub boot: u32,
 }
 
-/// Identifies a data directory to an archiver. It is a hash, because the incarnation is a peer's credential.
+/// Returns the ID by which archives identify a data directory. The incarnation is hashed because it also
+/// serves as a peer credential.
 pub(crate) fn fingerprint(incarnation: Incarnation) -> u64 {
     use sha2::{Digest, Sha256};
     u64::from_le_bytes(
@@ -114,7 +115,7 @@ pub enum DataDirError {
 pub struct DataDir {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// `None` once the lock is being released.
+    /// The directory lock. `None` once it is being released.
     lock: Option<DirLock>,
     /// The path and lock of the WAL, if it is in a separate directory.
     linked_wal: Option<LinkedWal>,
@@ -132,13 +133,14 @@ impl DataDir {
         Ok(list(disk, &dir.join("member")).await?.is_some())
     }
 
-    /// Whether the directory's member has recorded its removal, without locking it. `None` if no member ever
-    /// started in it.
+    /// Whether the directory's member has recorded its removal from the cluster. Does not lock the directory.
+    /// Returns `None` if no member has ever started in it.
     pub(crate) async fn is_removed(disk: &dyn Disk, dir: &Path) -> Result<Option<bool>, DataDirError> {
         Ok(list(disk, &dir.join("member")).await?.map(|names| names.iter().any(|name| name == "removed")))
     }
 
-    /// The member that a directory belongs to, without locking it. `None` if that cannot be read.
+    /// Returns the ID of the member that owns a directory, or `None` if it cannot be read. Does not lock the
+    /// directory.
     pub(crate) async fn owner(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
         Some(DataDir::peek(disk, dir).await?.member)
     }
@@ -161,7 +163,8 @@ impl DataDir {
             }
             other => other.context("lock", dir)?,
         };
-        // Otherwise a mount could pair this directory's identity with another one's files.
+        // Pin the directory, so that a later mount over it cannot mix this member's identity with other
+        // files.
         disk.pin(dir).await.context("use", dir)?;
         let mut data_dir =
             DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock), linked_wal: None };
@@ -200,7 +203,8 @@ impl DataDir {
             return Ok(None);
         };
         let snap = self.list("member/snap").await?;
-        // etcd creates `db` even if it then fails to start here, so `meta` decides whose directory this is.
+        // etcd creates `db` even when it fails to start, so `db` indicates an etcd directory only if `meta`
+        // is absent.
         if !found.iter().any(|name| name == "meta") {
             if snap.as_ref().is_some_and(|names| names.iter().any(|name| name == "db"))
                 && !self.has_placeholder().await
@@ -224,7 +228,7 @@ impl DataDir {
             async { self.disk.open(&self.snap().join("db")).await?.read_at(0, OLD_PLACEHOLDER.len()).await };
         match start.await {
             Ok(bytes) => bytes == OLD_PLACEHOLDER,
-            // A socket cannot be opened.
+            // The placeholder may be a socket, for which `open` fails with `ENXIO`.
             Err(error) => Errno::from_io_error(&error) == Some(Errno::NXIO),
         }
     }
@@ -285,8 +289,8 @@ impl DataDir {
         for dir in [self.wal(), self.snap()] {
             let probe = dir.join("write-probe.tmp");
             match self.disk.create(&probe).await.context("create", &probe) {
-                // A full XFS volume has no room even for an empty file. The member must start, so that
-                // clients can free space.
+                // On a full XFS volume, even creating an empty file fails. The member must still start, so
+                // that clients can free space.
                 Err(error) if error.is_no_room() => continue,
                 created => created?,
             };

@@ -41,14 +41,14 @@ pub enum DowngradeError {
         /// The decoding error.
         cause: SnapshotError,
     },
-    /// An earlier release would send data to the witness, or let it lead.
+    /// The cluster has a witness. An earlier release would send it data or let it become leader.
     #[error("{} belongs to a cluster with a witness, which earlier releases do not support; start the member, remove the witness, and convert again", .0.display())]
     Witness(PathBuf),
-    /// An earlier release would let the member vote.
+    /// The member is quarantined. An earlier release would ignore that and let it vote.
     #[error("{} lacks acknowledged entries, has met a second history or differs from its peers, which earlier releases ignore; recover the member with this \
          release, and convert again; see docs/disaster-recovery.md#volumes-and-disk-images", .0.display())]
     Quarantined(PathBuf),
-    /// An earlier release cannot read the gate.
+    /// The directory may contain a cutover gate, which an earlier release cannot read.
     #[error("{} has taken part in a cutover, which releases before 0.1.1 cannot read; convert to format 4, or restore a backup with such a release", .0.display())]
     Gate(PathBuf),
     /// The disk is too small for the snapshot.
@@ -79,7 +79,7 @@ enum Format {
     WithMarkers = 4,
 }
 
-/// Converts the directory to format 1. One that is already in format 1 is left as it is.
+/// Converts the directory to format 1. Does nothing if it is already in that format.
 ///
 /// # Errors
 /// See `DowngradeError`.

@@ -12,15 +12,16 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marker {
     Defect(Defect),
-    /// `Evidence::is_alarm_due`.
+    /// The member has detected a conflicting history and has not raised the alarm yet
+    /// (`Evidence::is_alarm_due`).
     AlarmDue,
-    /// `Evidence::has_diverged`.
+    /// The member's state differs from the majority's (`Evidence::has_diverged`).
     Diverged,
-    /// The state or the WAL may hold a gate.
+    /// The state or the WAL may contain a cutover gate.
     Gate,
 }
 
-/// Ordered by decreasing severity.
+/// All defects, most severe first.
 const DEFECTS: [Defect; 4] = [Defect::Duplicate, Defect::Conflict, Defect::LostEntries, Defect::NeedsState];
 
 impl Marker {

@@ -9,14 +9,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// The directories of a member, relative to `member`.
+/// The subdirectories to copy, relative to `member`. The empty string is `member` itself.
 pub(crate) const PARTS: [&str; 4] = ["snap", "values", "wal", ""];
 
-/// The files that a directory had before a repair began to add others.
+/// The files that were in a member directory before a repair started.
 #[derive(Debug)]
 pub(crate) struct OldFiles {
     member_dir: PathBuf,
-    /// Relative to `member_dir`.
+    /// The file paths, relative to `member_dir`.
     paths: Vec<PathBuf>,
 }
 
@@ -111,7 +111,7 @@ async fn are_equal(disk: &dyn Disk, [one, other]: [&Path; 2]) -> Result<bool, Di
 
 pub(crate) async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
     let source = match disk.open(from).await {
-        // The file was deleted after it was listed, because no manifest named it.
+        // The file was garbage-collected after it was listed.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened.context("open", from)?,
     };

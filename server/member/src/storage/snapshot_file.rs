@@ -194,7 +194,7 @@ pub struct Named {
 }
 
 impl Named {
-    /// Removes the snapshots that this one has made obsolete. See the function `keep_two`.
+    /// Removes the snapshots that this one has made obsolete. See the free function `keep_two`.
     pub async fn keep_two(&self) -> Result<u64, DiskError> {
         keep_two(&*self.disk, &self.dir, self.index).await
     }

@@ -158,7 +158,7 @@ async fn read_log(
 }
 
 fn records(meta: SnapshotMeta, log: RecoveredLog) -> Vec<LogRecord> {
-    // The commit index may not precede its entries, so it is written last.
+    // The commit index must not refer to entries that are not in the WAL yet, so it is written last.
     let first = LogRecord::Installed { hard_state: HardState { commit: meta.index, ..log.hard_state }, meta };
     let entries =
         log.entries.into_iter().map(|entry| LogRecord::Append { hard_state: None, entries: vec![entry] });
@@ -192,7 +192,8 @@ async fn write_segment(
     let file = disk.create(path).await.context("create", path)?;
     let mut written = 0;
     for record in records.chunks(1) {
-        // The file is synced before it is renamed, so any damage in it is corruption and not a torn write.
+        // The file is synced before it is renamed, so an invalid record in it is corruption, not a torn
+        // write.
         let durable_bytes = chain.end_offset();
         wal::encode_batch(&mut chain, record, durable_bytes, &mut buffer);
         if buffer.len() >= WRITE_BYTES {

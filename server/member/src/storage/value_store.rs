@@ -102,7 +102,7 @@ pub(crate) struct ValueStore {
     pub(crate) memory: Arc<Account>,
     streams: OpenStream,
     pub(crate) stalls: Stalls,
-    /// Set when the member starts.
+    /// The handler that recovers unreadable values. Set when the member starts.
     repair: OnceLock<Weak<dyn Repair>>,
     cache: Mutex<ValueCache>,
 }
@@ -112,7 +112,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ValueStore {
-    /// Does no I/O. Only reads are allowed before `open`.
+    /// Creates a store without doing any I/O. Use `open` for a store that can be written to.
     pub(crate) fn new(disk: &Arc<dyn Disk>, snap_dir: &Path, limits: Limits) -> Arc<ValueStore> {
         Arc::new(ValueStore {
             disk: Arc::clone(disk),
@@ -151,16 +151,18 @@ impl ValueStore {
         let dir = &store.dir.0;
         store.create_dir().await?;
         let names = disk.list(dir).await.context("list", dir)?;
-        // A parity file without its run is collected like a run: it may restore one that a manifest names.
+        // Register each parity file as its index run, even if the run is missing: a manifest may still
+        // reference the run, and the parity file may restore it.
         let parse = |name: &String| Kind::parse(&name.replace(".par", ".idx"));
         *lock(&store.registry) = Registry::of(names.iter().filter_map(parse));
-        // A start on a nearly full disk may need the space of an interrupted transfer.
+        // Keep the files of an interrupted transfer only if there is enough free space, because startup may
+        // need it.
         let free_bytes = disk.free_bytes(dir).await.context("measure", dir)?;
         let has_room = free_bytes.is_none_or(|free_bytes| free_bytes >= 16 * limits.buffer_bytes);
         for values in names.iter().filter_map(|name| Some(format!("{}.val", name.strip_suffix(".rcv")?))) {
             let Some((number, kind)) = Kind::parse(&values) else { continue };
-            // A receipt without its file is registered too, so that it is collected and its number is not
-            // used again.
+            // Register a receipt even if its value file is missing, so that the receipt is deleted and its
+            // number is not reused.
             let id = lock(&store.registry).pin(number, kind);
             if has_room && names.binary_search(&values).is_ok() {
                 lock(&store.resumable).push(id);
@@ -189,7 +191,8 @@ impl ValueStore {
         self.repair.get()?.upgrade()
     }
 
-    /// Called for each durable checkpoint.
+    /// Updates the file registry and the target size of the disk reserve. Called after each durable
+    /// checkpoint.
     pub(crate) async fn checkpointed(&self, state: &StateView) -> Result<(), DiskError> {
         lock(&self.registry).checkpointed(state.store().values());
         self.set_checkpointed_size(state);
@@ -241,7 +244,7 @@ impl fmt::Debug for ValueStore {
 
 #[cfg(test)]
 impl ValueStore {
-    /// For tests whose states have no files.
+    /// Returns a placeholder store for tests whose states have no files.
     pub(crate) fn unused_by_test() -> Arc<ValueStore> {
         let disk = crate::disk::testing::power::Machine::with(&std::collections::BTreeMap::new()).boot();
         ValueStore::new(&disk, Path::new("/snap"), Limits::of_budget(0))

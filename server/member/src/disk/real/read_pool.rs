@@ -81,7 +81,7 @@ mod tests {
         (ReadPool { lifetime, ..ReadPool::default() }, Worker::start("fallback", Usage::new()).unwrap())
     }
 
-    /// The receiver completes when the calling thread exits.
+    /// Returns a receiver that completes when the calling thread exits.
     fn watch_exit() -> oneshot::Receiver<()> {
         thread_local!(static SENDER: OnceCell<oneshot::Sender<()>> = const { OnceCell::new() });
         let (sender, exited) = oneshot::channel();

@@ -106,8 +106,8 @@ struct State {
     /// The total capacity for all files. `None` means unlimited.
     room_bytes: Option<usize>,
     acknowledged: u64,
-    /// Each possible crash state, with the acknowledgement count at the first and the last time it was
-    /// possible.
+    /// Each possible crash state, mapped to the number of acknowledged operations when it first and last
+    /// occurred.
     left: BTreeMap<Tree, (u64, u64)>,
     is_remembering: bool,
 }
@@ -234,8 +234,8 @@ impl Machine {
         self.lock().is_remembering = true;
     }
 
-    /// Returns all recorded crash states, each with the acknowledgement count at the first and the last time
-    /// it was possible.
+    /// Returns all recorded crash states, each with the number of acknowledged operations when it first and
+    /// last occurred.
     pub fn left_at_any_time(&self) -> BTreeMap<Tree, (u64, u64)> {
         let mut state = self.lock();
         state.remember();

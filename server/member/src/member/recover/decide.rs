@@ -21,7 +21,7 @@ fn risk(finding: impl Into<String>, remedy: &'static str) -> Option<Risk> {
     Some(Risk { finding: finding.into(), remedy })
 }
 
-/// The verdict of `recover check`.
+/// Returns the result of `recover check`: whether the member can start from this directory.
 pub(super) fn can_start(
     target: &Target,
     found: &Result<Summary, StartError>,
@@ -99,7 +99,8 @@ pub(super) fn unreadable(count: Result<u64, String>) -> Option<Risk> {
     }
 }
 
-/// Quorum recoveries on two members yield two clusters with one ID, and no voter in common.
+/// Whether two memberships belong to different clusters: their IDs differ, or they have no voter in common.
+/// The latter results from quorum recoveries on two different members.
 fn are_split(one: &InitialCluster, other: &InitialCluster) -> bool {
     let is_shared = |member: &Member| {
         !member.is_learner && other.members.get(&member.id).is_some_and(|twin| !twin.is_learner)
@@ -129,7 +130,8 @@ pub(super) fn is_member(found: &Summary, clusters: &[&InitialCluster]) -> bool {
     !(found.is_removed || found.has_lost_entries) && clusters.iter().all(lists)
 }
 
-/// Returns the risk of setting this directory aside, given how its history compares with each peer's.
+/// Returns the risk of losing data by replacing this directory, given how its history compares with each
+/// peer's.
 pub(super) fn data_loss_risk(found: &Summary, comparisons: &[Comparison]) -> Option<Risk> {
     let first_missing = comparisons
         .iter()

@@ -19,8 +19,8 @@ fn duration_ms(duration: Duration) -> u64 {
 }
 
 impl Recovery<'_> {
-    /// Gives this member an empty directory and a place in the running cluster. `timeout` applies separately
-    /// to the wait for a peer and the wait for the place.
+    /// Replaces this member's directory with an empty one, and joins the running cluster. `timeout` applies
+    /// separately to the wait for a peer and the wait for a member ID.
     pub fn join(&self, timeout: Duration) -> Outcome<'_> {
         Box::pin(async move {
             let found = self.found.as_ref().ok();
@@ -35,8 +35,8 @@ impl Recovery<'_> {
             }
             self.require_nothing_lost(&clusters).await?;
             let (cluster, place) = self.find_place(&clusters).await?;
-            // A restored cluster needs this member's vote before it can commit anything, including a
-            // replacement.
+            // Request a replacement only if some member has started. A newly restored cluster cannot commit
+            // one, because it needs this member's vote.
             let applies = clusters.iter().flat_map(|it| it.members.values()).any(Member::has_started);
             if is_member && !applies {
                 return Err(
@@ -52,7 +52,8 @@ impl Recovery<'_> {
                 return Ok(DRY_RUN.to_owned());
             }
             let me = self.replace(async |swap| {
-                // This fails on a full or read-only disk, before the cluster has removed the old member.
+                // Create the directory first, so that a full or read-only disk fails the command before the
+                // cluster removes the old member.
                 swap.create_joining(cluster.clone(), place.id).await?;
                 if !applies {
                     return Ok(place.id);

@@ -13,7 +13,7 @@ use detcd_engine::state::State;
 use detcd_engine::survivor::revision_jump;
 use std::collections::BTreeSet;
 
-/// A verified backup, as the first state of a new cluster.
+/// A verified backup that becomes the initial state of a new cluster.
 ///
 /// The cluster's ID must be random. All its members vote, so restoring on several of them cannot yield two
 /// quorums.

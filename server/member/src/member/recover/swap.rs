@@ -8,8 +8,8 @@
 //! <wal-dir>/recovered-TIME/               the successor's WAL, with --wal-dir
 //! ```
 //!
-//! The commit point is the rename of the successor to `member`. The next start or command undoes a swap that
-//! was interrupted before it, and completes one that was interrupted after it.
+//! The commit point is the rename of the new member (the successor) to `member`. The next start or command
+//! undoes a swap that was interrupted before that point, and completes one that was interrupted after it.
 
 use super::{Host, Target};
 use crate::clock::unix_secs;
@@ -30,24 +30,24 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The marker of an unfinished restore.
+/// The name of the marker file for an unfinished restore.
 pub const RESTORING: &str = "restoring";
-/// The marker that keeps the leases of a restored member from expiring.
+/// The name of the marker file that keeps the leases of a restored member from expiring.
 pub const STANDBY: &str = "standby";
 const STAGING: &str = "recover.tmp";
 
-/// A successor under construction. The data directory is locked.
+/// An in-progress replacement of the member directory. The data directory is locked.
 pub struct Swap<'a> {
-    /// The member's configuration, with the directories in which to build the successor.
+    /// The member's configuration, with the staging directories in which the new member is built.
     pub staged: Target,
     host: &'a dyn Host,
     target: &'a Target,
-    /// A disk without `--wal-dir`, which is never closed.
+    /// A disk that ignores `--wal-dir` and is never closed.
     disk: Arc<dyn Disk>,
 }
 
-/// Installs the successor that `build` creates, or leaves no member if it creates none. Also returns where
-/// the old member is now, if there was one.
+/// Replaces the member directory with the one that `build` creates. If `build` creates none, the data
+/// directory is left without a member. Also returns the new location of the old member, if there was one.
 pub async fn replace<T>(
     host: &dyn Host,
     target: &Target,
@@ -83,8 +83,8 @@ pub async fn replace<T>(
     swapped
 }
 
-/// `--auto-rejoin`: installs a member that joins with this ID. Returns where the old one is now, if there was
-/// one.
+/// `--auto-rejoin`: installs an empty member that joins with this ID. Returns the new location of the old
+/// member, if there was one.
 pub async fn rejoin(
     host: &dyn Host,
     target: &Target,
@@ -94,12 +94,12 @@ pub async fn rejoin(
 }
 
 impl Swap<'_> {
-    /// Returns the dependencies for one operation on the successor.
+    /// Returns the dependencies for one operation on the staging directory.
     pub fn deps(&self) -> Result<Deps, Box<dyn Error>> {
         self.host.deps(self.staged.wal_dir.as_deref())
     }
 
-    /// Creates a successor that fetches its data from the leader.
+    /// Stages an empty member that fetches its data from the leader.
     pub(super) async fn create_joining(
         &self,
         cluster: InitialCluster,
@@ -121,7 +121,7 @@ impl Swap<'_> {
         Ok(initialize::found(&opening, values, &self.deps()?.disk, self.host.seed()).await?)
     }
 
-    /// Begins the successor as a copy of the member, without the marker of its removal.
+    /// Copies the current member to the staging directory, omitting its `removed` marker.
     pub(super) async fn copy_member(&self) -> Result<(), Box<dyn Error>> {
         let (dir, disk) = (&self.target.data_dir, self.host.deps(self.target.wal_dir.as_deref())?.disk);
         let (from, to) = (dir.join("member"), self.staged.data_dir.join("member"));
@@ -140,7 +140,7 @@ impl Swap<'_> {
         })
     }
 
-    /// Reads the successor back as a start would.
+    /// Verifies the staged member by reading it as startup would.
     pub(super) async fn verify(&self, me: MemberId, revision_min: i64) -> Result<(), Box<dyn Error>> {
         let problem = match offline::inspect(&self.staged, &self.deps()?).await {
             Ok(found) if found.member == me && found.revision >= revision_min => return Ok(()),

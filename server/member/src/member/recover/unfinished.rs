@@ -1,7 +1,7 @@
-//! I37: keeps a member from starting in a directory whose restore has not finished.
+//! I37: prevents a member from starting in a directory whose restore has not finished.
 //!
-//! A member that finds no data founds a new cluster, so a restore first leaves a marker. Its removal is the
-//! commit point.
+//! A member without data would bootstrap a new cluster, so a restore first creates a marker file. Removing
+//! the marker is the commit point.
 
 use super::swap::{STANDBY, has_member, rename};
 use crate::disk::{Context, Disk, DiskError};

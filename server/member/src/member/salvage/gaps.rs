@@ -31,7 +31,7 @@ pub(super) async fn later_entries(
     let mut fragments = Fragments::new(vec![after]);
     fragments.guesses_headers = true;
     let fragments = wal::read_fragments(disk, wal, fragments).await?;
-    // A higher term replaces an entry, and all that followed it.
+    // An entry with a higher term replaces the entry at its index and all later ones.
     let by_index = BTreeMap::from_iter(fragments.entries().map(|linked| (linked.entry.index, &linked.entry)));
     let (mut term, mut entries) = (after.1, Vec::new());
     for entry in by_index.into_values() {
@@ -43,8 +43,8 @@ pub(super) async fn later_entries(
     Ok(entries)
 }
 
-/// Returns how many of the entries a backup contains: those up to the first that may have made its last
-/// change.
+/// Returns how many of `entries` the backup already contains: those up to the first entry that may have
+/// produced the backup's last revision.
 pub(super) fn archived_entries(entries: &[LogEntry], backup: &View) -> usize {
     let last_change = backup.history_from(backup.revision()).next();
     let first = last_change.and_then(|change| entries.iter().position(|entry| may_have_made(entry, change)));

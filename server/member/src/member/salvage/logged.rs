@@ -1,5 +1,5 @@
-//! The values that the WAL still holds from before the checkpoint. A salvage takes a lost value from there if
-//! its hash matches.
+//! Indexes the values in WAL entries from before the checkpoint. A salvage uses one to recover a lost value
+//! if their hashes match.
 
 use crate::disk::{Disk, DiskError};
 use crate::storage::wal::{self, WalConfig};
@@ -10,8 +10,8 @@ use detcd_engine::request::{PutRequest, PutValue, Txn, TxnOp};
 use detcd_engine::wal::repair::Fragments;
 use std::collections::BTreeMap;
 
-/// Only the newest puts of a key are tried, so that a key with many lost versions does not take quadratic
-/// time.
+/// The maximum number of a key's puts to try, newest first. This avoids quadratic time for a key with many
+/// lost versions.
 const CANDIDATES_MAX: usize = 256;
 
 /// The values of each key, oldest first.

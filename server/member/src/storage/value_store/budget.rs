@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A smaller window would cost more in disk reads than it saves.
+/// The minimum window size of a streamed response. Smaller windows would need too many disk reads.
 const WINDOW_BYTES_MIN: u64 = 4 * 1024;
 const CHUNK_BYTES: usize = 1024 * 1024;
 

@@ -5,9 +5,9 @@ use detcd_engine::mvcc::{RecordRef, View};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-/// Used to size the cache's hash table.
+/// The assumed average record size, used to size the cache's hash table.
 const TYPICAL_RECORD_BYTES: u64 = 4096;
-/// The minimum growth that triggers a sweep.
+/// The minimum growth of the cache that triggers a sweep.
 const SWEEP_BYTES_MIN: u64 = 256 * 1024;
 
 #[derive(Clone, Copy)]
@@ -20,9 +20,10 @@ impl Weighter<(i64, u32), RecordRef> for BySize {
 }
 
 pub(super) struct ValueCache {
-    /// Keyed by position, which identifies a version on every member and across snapshots.
+    /// The cached records, keyed by revision and sub-revision, which identify a record on every member and
+    /// across snapshots.
     pub(super) records: Cache<(i64, u32), RecordRef, BySize>,
-    /// The store's revision and the size after the last sweep.
+    /// The store's revision and the cache size after the last sweep.
     swept: (i64, u64),
 }
 

@@ -47,7 +47,8 @@ impl ValueStore {
         }
         let (kept, obsolete): (Vec<u64>, Vec<u64>) = unused.iter().partition(|number| named.contains(number));
         if !obsolete.is_empty() {
-            // Otherwise a crash could bring back a removed manifest without its files.
+            // Make manifest removals durable first. Otherwise a crash could restore a manifest whose files
+            // are deleted.
             self.disk.sync_dir(&self.snap_dir).await.context("sync", &self.snap_dir)?;
         }
         for number in obsolete {
@@ -67,7 +68,7 @@ impl ValueStore {
     /// Returns the files that a manifest names, or `None` if it is corrupt.
     pub(super) async fn named_by(&self, path: &Path) -> Result<Option<FileList>, DiskError> {
         let file = match self.disk.open(path).await {
-            // A checkpoint has removed it since the directory was listed.
+            // A checkpoint removed the manifest after the directory was listed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(FileList::default())),
             opened => opened.context("open", path)?,
         };

@@ -10,7 +10,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// Bounds the memory and the retries when a whole disk is unreadable.
+/// The maximum number of unreadable values to track. This bounds memory use and retries when a whole disk is
+/// unreadable.
 const VERSIONS_MAX: usize = 4096;
 /// The maximum length of a key in an error message.
 const KEY_BYTES_MAX: usize = 256;
@@ -27,15 +28,15 @@ pub(crate) trait Repair: Send + Sync + fmt::Debug {
 /// The reason why a value could not be loaded. Later variants are more informative and take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
-    /// No member has a good copy.
+    /// No member has an intact copy.
     Lost,
-    /// A member that may have one runs a release that cannot supply it.
+    /// A member that may have a copy runs a release too old to serve it.
     OlderPeer,
-    /// A member that may have one did not respond.
+    /// A member that may have a copy did not respond.
     Unavailable,
     /// This member is behind, and a peer has compacted the value.
     CompactedByPeer,
-    /// This member has compacted it since the view was taken.
+    /// This member compacted the value after the view was taken.
     Compacted,
 }
 
@@ -77,13 +78,15 @@ impl fmt::Display for Unreadable {
 #[derive(Debug, Default)]
 struct Known {
     files: BTreeSet<u64>,
-    /// Keyed by position, with the time of the first failure.
+    /// The unreadable values, keyed by revision and sub-revision, each with the time of its first failed
+    /// read.
     versions: BTreeMap<(i64, u32), (RecordRef, Time)>,
-    /// The lost value that apply is waiting for.
+    /// The lost value that is blocking the apply loop.
     blocking: Option<RecordRef>,
 }
 
-/// The corrupt files that are not rewritten yet, and the values in them that no member has supplied.
+/// The corrupt files that have not been rewritten yet, and their values that could not be fetched from a
+/// peer.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     known: Mutex<Known>,
@@ -131,12 +134,13 @@ impl Damage {
         lock(&self.known).versions.len()
     }
 
-    /// Whether the member is *damaged*: it has values that it can neither read nor fetch from a peer.
+    /// Whether the member has values that it can neither read nor fetch from a peer. Such a member is called
+    /// *damaged*.
     pub(crate) fn has_versions(&self) -> bool {
         self.has_versions.load(Ordering::Relaxed)
     }
 
-    /// The lost value that apply is waiting for.
+    /// Returns the lost value that is blocking the apply loop, if any.
     pub(crate) fn blocking_value(&self) -> Option<RecordRef> {
         lock(&self.known).blocking.clone().filter(|_| self.has_versions())
     }

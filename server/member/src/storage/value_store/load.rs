@@ -1,6 +1,6 @@
-//! Loads the values of stubs from the write buffers, the cache or the value files. Every value that is read
-//! from a file is verified against the hash in its stub. One that cannot be read is left to the member's
-//! `Repair`.
+//! Loads the values of stubs (records whose value is not in memory) from the write buffers, the cache or the
+//! value files. Every value that is read from a file is verified against the hash in its stub. Unreadable
+//! values are passed to the member's `Repair`.
 
 use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
@@ -20,18 +20,19 @@ use tokio::task::yield_now;
 
 /// Values that are at most this far apart in a file share one read.
 const GAP_BYTES_MAX: u64 = 4096;
-/// The size of the values that are read at once, and that a streamed response holds.
+/// The window size: how many bytes of values are loaded at once, or held by a streamed response.
 pub(crate) const WINDOW_BYTES: usize = 1024 * 1024;
-/// Reads are issued in batches of this many, which run in parallel.
+/// The number of reads per batch. Batches run in parallel.
 const BATCH_READS: usize = 64;
-/// The batch size for apply, which waits for the slowest batch.
+/// The batch size for reads that block the apply loop. It is small because the slowest batch determines the
+/// latency.
 const URGENT_BATCH_READS: usize = 4;
 
 /// Whether values that are read from files are added to the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caching {
     Fill,
-    /// Used by scans, which would otherwise evict everything else.
+    /// Do not cache the values. Used by scans, which would otherwise evict everything else.
     Bypass,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Loader {
     is_urgent: bool,
 }
 
-/// One read, and the stubs that it serves.
+/// A contiguous file range that is read at once, and the stubs whose values it contains.
 struct Span {
     start: Location,
     end_offset: u64,
@@ -113,7 +114,7 @@ impl ValueStore {
         Ok(missing.finish())
     }
 
-    /// Loads the values that apply is waiting for, ahead of all other reads.
+    /// Loads the values that the apply loop is waiting for, with priority over all other reads.
     pub(crate) async fn fill_for_apply(self: &Arc<Self>, missing: &mut Missing) -> Result<(), DiskError> {
         Loader { is_urgent: true, ..self.loader(missing.values(), Caching::Fill) }.fill(missing).await
     }
@@ -135,7 +136,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Loads the first records, about a megabyte of them, and returns how many.
+    /// Loads about a megabyte of values from the start of `records`, and returns the number of records
+    /// loaded.
     pub(crate) async fn load_window(&self, records: &mut [RecordRef]) -> Result<usize, DiskError> {
         let length = window_len(records.iter());
         self.load(records[..length].iter_mut().collect()).await?;
@@ -250,7 +252,7 @@ impl Files<'_> {
                 Ok(bytes) => {
                     for (location, stub) in &mut stubs[span.stubs.clone()] {
                         let start = (location.offset - span.start.offset) as usize;
-                        // I22
+                        // I22: `with_value` verifies the value against the hash in the stub.
                         match bytes
                             .get(start..start + stub.value_bytes())
                             .and_then(|value| stub.with_value(value))

@@ -21,9 +21,9 @@ use std::sync::atomic::Ordering;
 use tokio::task::yield_now;
 
 const READ_BYTES: usize = 1024 * 1024;
-/// A conversion logs its progress after each multiple of this.
+/// The number of bytes between progress messages during a format conversion.
 const PROGRESS_BYTES: u64 = 512 * 1024 * 1024;
-/// 16 bytes for each value of the largest file, with room to spare.
+/// The maximum footer size: 16 bytes for each value of the largest possible file, plus a margin.
 const FOOTER_BYTES_MAX: u64 = 1 << 28;
 
 /// The values of a restored state, from `ValuePass`.
@@ -90,7 +90,7 @@ async fn read_manifest(disk: &dyn Disk, path: &Path) -> Result<(Reader, FileList
     let (file, mut reader) = (disk.open(path).await.context("open", path)?, Reader::paged(true));
     for offset in (0..file.length().await.context("measure", path)?).step_by(READ_BYTES) {
         reader.push(&read_result(file.read_at(offset, READ_BYTES).await, path, offset)?)?;
-        // A snapshot of format 1 holds its values.
+        // Discard the inline values of a format 1 snapshot.
         reader.take_values();
     }
     let files = reader.files().cloned().unwrap_or_default();
@@ -103,7 +103,7 @@ pub(crate) struct Import {
     store: Arc<ValueStore>,
     reader: Reader,
     values: ValueWriter,
-    /// Keeps the files with receipts from expiring.
+    /// A guard that keeps the files of a resumable transfer from expiring.
     _transfer: Option<Arc<()>>,
     /// Accounts for the memory of the new index, which reduces the memory available to the cache and
     /// requests.
@@ -258,7 +258,8 @@ impl ValueStore {
         Ok((meta, state, converted_bytes.is_some()))
     }
 
-    /// Like `read_state`, for a manifest with damaged index runs. Also returns the first damaged run.
+    /// Like `read_state`, but rebuilds the index of a manifest with corrupt index runs. Also returns the
+    /// first corrupt run.
     pub(crate) async fn reindex(
         &self,
         manifest: &Path,
@@ -320,7 +321,7 @@ struct FileReader<'a> {
     disk: &'a dyn Disk,
     dir: &'a Dir,
     pin: &'a (dyn Fn(u64, Kind) -> FileId + Sync),
-    /// `None` if corruption is an error.
+    /// Where to record corruption. If `None`, corruption is an error.
     damage: Option<&'a Damage>,
 }
 

@@ -20,7 +20,7 @@ struct Entry {
     pin: Weak<u64>,
     /// The size of the file's values. `None` until a checkpoint has named the file.
     named_bytes: Option<u64>,
-    /// No later checkpoint can name the file.
+    /// Whether a newer checkpoint has dropped the file. No later checkpoint can reference it again.
     is_retired: bool,
     /// A view that includes the file has been read since `Registry::excess_since`.
     is_read: bool,
@@ -58,12 +58,13 @@ impl Registry {
         registry
     }
 
-    /// The ID of a file that is about to be created.
+    /// Allocates the ID for a new file.
     pub(super) fn allocate(&mut self, kind: Kind) -> FileId {
         self.pin(self.next_number, kind)
     }
 
-    /// The ID of a file that a manifest names. Only one state at a time is read from manifests.
+    /// Pins a file that a manifest references, and returns its ID. Only one state at a time is read from
+    /// manifests.
     pub(super) fn pin(&mut self, number: u64, kind: Kind) -> FileId {
         let id = FileId::new(number);
         let entry = Entry { kind, pin: id.downgrade(), named_bytes: None, is_retired: false, is_read: false };
@@ -89,7 +90,8 @@ impl Registry {
             .collect()
     }
 
-    /// Called for each durable checkpoint, in order.
+    /// Records the files that a checkpoint references, and retires those that it has dropped. Must be called
+    /// for each durable checkpoint, in order.
     pub(super) fn checkpointed(&mut self, values: &Values) {
         self.name(values.files());
     }
@@ -118,12 +120,12 @@ impl Registry {
         }
     }
 
-    /// Revokes pins, oldest first, and returns how many. Stalled views may pin two write buffers or a quarter
-    /// of the data. Views that are being read may pin twice the data, so that a slow backup completes. On a
-    /// full disk neither may.
+    /// Revokes pins above the limit, oldest first, and returns the number revoked. Stalled views may pin two
+    /// write buffers or a quarter of the data. Views that are being read may pin twice the data, so that a
+    /// slow backup completes. On a full disk, the limit is zero for both.
     ///
-    /// A slow backup can look stalled for minutes, while its client reads what it has buffered. So while a
-    /// backup is open, the larger limit applies to all views.
+    /// A slow backup can appear stalled for minutes while its client consumes buffered data, so the larger
+    /// limit applies to all views while a backup is open.
     pub(super) fn revoke_excess(&mut self, now: Time, buffer_bytes: u64, is_disk_full: bool) -> u64 {
         let mut pinned_bytes = self.pinned_bytes();
         let stalled_bytes_max = (2 * buffer_bytes).max(self.current_bytes / 4);
@@ -166,7 +168,8 @@ impl Registry {
 mod tests {
     use super::*;
 
-    /// Files 1 to 6, of 100 bytes each, were named by one checkpoint each. File 7 is being written.
+    /// Returns a registry in which files 1 to 6, of 100 bytes each, were referenced by one checkpoint each,
+    /// and file 7 is being written.
     fn registry() -> (Registry, Vec<FileId>) {
         let mut registry = Registry::of(std::iter::empty());
         let pins = (0..7).map(|_| registry.allocate(Kind::Values)).collect();

@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{Mutex, MutexGuard};
 
 const PREFIX: &str = "reserve-";
-/// No reserve is kept while this much, and four times the reserve, is free.
+/// No reserve is kept while the free space is at least this value plus four times the reserve size.
 const AMPLE_FREE_BYTES: u64 = 1 << 30;
-/// The WAL varies by this much between checkpoints.
+/// How much the WAL can grow between checkpoints.
 const WAL_GROWTH_BYTES: u64 = 2 * crate::storage::wal::SEGMENT_BYTES;
 const FILES_MAX: u64 = 1024;
 
@@ -32,7 +32,7 @@ pub(crate) struct Reserve {
     wanted: AtomicU64,
     user: Mutex<()>,
     is_disk_full: AtomicBool,
-    /// `u64::MAX` while it is unknown.
+    /// The value of `capacity_bytes()`, or `u64::MAX` if it is unknown.
     capacity_bytes: AtomicU64,
 }
 
@@ -109,8 +109,8 @@ impl Reserve {
         length.await.unwrap_or(0)
     }
 
-    /// A rewritten file frees its predecessors only after two more manifests. If those do not fit, the caller
-    /// must discard it.
+    /// Fails unless there is space for two more manifests. A rewrite frees the old value files only after two
+    /// more manifests are written, so on failure the caller must discard the rewritten file.
     pub(crate) async fn require_room_for_manifests(&self) -> Result<(), DiskError> {
         let needed_bytes = (2 * self.manifest_bytes().await).saturating_sub(self.held_bytes());
         match self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)? {
@@ -156,7 +156,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// The space that value files used plus the space available to them, as of the last `size_for`.
+    /// Returns the size of the value files plus the free space available to them, as of the last `size_for`.
     pub(crate) fn capacity_bytes(&self) -> Option<u64> {
         Some(self.capacity_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
@@ -165,7 +165,7 @@ impl Reserve {
         self.held.load(Ordering::Relaxed) * self.file_bytes
     }
 
-    /// Whether the last attempt to restore the reserve or to extend the WAL found no room.
+    /// Whether the last attempt to restore the reserve or to extend the WAL ran out of disk space.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.is_disk_full.load(Ordering::Relaxed)
     }

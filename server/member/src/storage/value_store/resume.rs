@@ -15,12 +15,12 @@ use std::sync::Arc;
 /// The files expire if the member has a leader and receives no snapshot for this long.
 const EXPIRY_MS: u64 = 15_000;
 
-/// The files that have receipts.
+/// The value files of an interrupted transfer, which the next transfer can reuse.
 #[derive(Debug, Default)]
 pub(super) struct Resumable {
-    /// Sorted by address.
+    /// The files, sorted by value address.
     files: Vec<FileId>,
-    /// Each transfer in progress holds a clone.
+    /// Counts the transfers in progress: each one holds a clone.
     pub(super) transfers: Arc<()>,
     idle_since: Option<Time>,
 }
@@ -75,7 +75,7 @@ impl ValueStore {
         (received, files)
     }
 
-    /// Must be called before a manifest names these files.
+    /// Durably removes the receipts of these files. Must be called before a manifest references them.
     pub(super) async fn remove_receipts(&self, files: &[ValueFile]) -> Result<(), DiskError> {
         self.forget_received();
         for file in files {

@@ -1,9 +1,9 @@
-//! Terminates the streams whose clients have stopped reading, once the memory that they hold is needed.
+//! Terminates streams whose clients have stopped reading, once the memory that they hold is needed.
 //!
-//! A response that waits for its client keeps its versions alive. That is free while they are also in the
-//! index, so the cost is measured by how much the index has shrunk: since the message began, or for a stream
-//! of many messages since the client last read. A response that holds a reservation is also terminated if
-//! other reads are waiting for that memory.
+//! A pending response keeps its records alive. This costs no extra memory while the records are also in the
+//! index, so the cost is estimated by how much the index has shrunk since the message began or, for a stream
+//! of many messages, since the client last read. A response that holds a memory reservation is also
+//! terminated if other reads are waiting for that memory.
 
 use super::lock;
 use detcd_engine::probe;
@@ -14,12 +14,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
-/// The same stall timeout as for pinned files.
+/// How long a client may stop reading before its stream counts as stalled. Matches the timeout for pinned
+/// files.
 const STALL_MS: u64 = 5_000;
 
 type Garbage = Box<dyn Send>;
 
-/// The streams of one member.
+/// Tracks a member's response streams to detect stalled clients.
 #[derive(Default)]
 pub(crate) struct Stalls(Mutex<Registry>);
 
@@ -44,11 +45,11 @@ pub(crate) enum Items {
 }
 
 struct Slot<T> {
-    /// `None` once the stream is revoked.
+    /// The wrapped stream. `None` once it is revoked.
     stream: Option<BoxStream<'static, T>>,
     /// Whether the last poll returned an item, so that the stream is waiting for the client to poll again.
     awaits_client: bool,
-    /// The moment of the first survey after the last poll.
+    /// When `survey` first found the stream idle after its last poll.
     idle_since: Option<Moment>,
     has_reservation: bool,
     /// For `Items::Pieces`, `freed_bytes` when the message began.
@@ -62,7 +63,7 @@ trait Watched: Send + Sync {
 
 impl<T: 'static> Watched for Mutex<Slot<T>> {
     fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage> {
-        // A locked slot is being polled.
+        // If the slot is locked, the stream is being polled and so is not stalled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
         let (idle_since, freed_bytes) = *slot.idle_since.get_or_insert(now);
         let (since, has_reservation) =
@@ -105,14 +106,15 @@ impl Stalls {
         .boxed()
     }
 
-    /// Records a peak index size, because a delete and its compaction can both happen between two surveys.
+    /// Records a peak index size, because a delete and its compaction can both happen between two calls to
+    /// `survey`.
     pub(crate) fn note_peak(&self, index_bytes: u64) {
         let mut registry = lock(&self.0);
         registry.index_bytes = registry.index_bytes.max(index_bytes);
     }
 
-    /// Revokes stalled streams and returns them, because dropping them can be slow. `is_contended` indicates
-    /// that reads are waiting for a reservation.
+    /// Revokes stalled streams, and returns them for the caller to drop, which can be slow. `is_contended`
+    /// indicates that reads are waiting for a reservation.
     pub(crate) fn survey(
         &self,
         now: Time,

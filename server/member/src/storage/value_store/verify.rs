@@ -11,14 +11,14 @@ use std::io;
 use std::path::PathBuf;
 
 impl ValueStore {
-    /// Loads the records that this member can read. Values in files are read from there even if they are
-    /// cached, so that corruption is noticed.
+    /// Loads the records that are readable locally, and returns the failures. Values are read from their
+    /// files even if they are cached, so that corruption is detected.
     pub(crate) async fn verify(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
         self.verify_in(self.files(), values, records).await
     }
 
-    /// Like `verify`, without the page cache. A copy that is still cached then repairs a file that is corrupt
-    /// on the device.
+    /// Like `verify`, but bypasses the page cache. If a file is corrupt on the device, an intact copy in the
+    /// page cache can then be used to repair it.
     pub(crate) async fn verify_device(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
         self.verify_in(Files { disk: &*self.device, ..self.files() }, values, records).await
     }
@@ -82,8 +82,8 @@ impl ValueStore {
         files
     }
 
-    /// Whether the newest manifest names an index run that is not on disk, or one of these runs or value
-    /// files.
+    /// Whether the newest manifest references a missing index run, a run in `corrupt`, or a file in
+    /// `value_files`.
     pub(crate) async fn references_lost_file(
         &self,
         corrupt: &[PathBuf],
@@ -99,7 +99,7 @@ impl ValueStore {
             || named.values.iter().any(|(number, _)| value_files.contains(number)))
     }
 
-    /// The index runs of a view that lack their last section.
+    /// Returns the index runs of a view that are truncated before their last section.
     pub(crate) async fn truncated_runs(&self, values: &Values) -> Vec<PathBuf> {
         let mut truncated = Vec::new();
         for number in Vec::from_iter(values.run_numbers()) {
@@ -115,7 +115,8 @@ impl ValueStore {
         truncated
     }
 
-    /// Whether an index run of a view has no parity file, or the weaker one of an earlier release.
+    /// Whether any index run of a view has no parity file, or has one in the weaker format of an earlier
+    /// release.
     pub(crate) async fn lacks_parity(&self, values: &Values) -> bool {
         let headers =
             values.run_numbers().map(|number| (self.dir.parity_path(number), 0, parity::HEADER.len()));

@@ -134,12 +134,12 @@ impl ValueWriter {
         ValueWriter { finished, receipt: Some(Receipt::default()), ..ValueWriter::new(store) }
     }
 
-    /// `values` is the concatenation of the values of the stubs in `records`.
+    /// Appends the values of `records`, which are concatenated in `values`.
     pub(super) async fn append(&mut self, records: &[RecordRef], values: Vec<u8>) -> Result<(), DiskError> {
         if values.is_empty() {
             return Ok(());
         }
-        // Twice the limit, because a buffer exceeds it by its last entry.
+        // Allow twice the buffer size, because a buffer's last entry can take it over the limit.
         if self.current.as_ref().is_some_and(|(file, _)| file.length >= 2 * self.store.limits().buffer_bytes)
         {
             self.finish_file().await?;
@@ -233,7 +233,7 @@ impl ValueStore {
         self.write_index_with(NewIndex::begin(state), |_| {}).await
     }
 
-    /// `progress` receives the bytes written so far.
+    /// Like `write_index`, and reports the bytes written so far to `progress`.
     pub(crate) async fn write_index_with(
         &self,
         mut index: NewIndex,

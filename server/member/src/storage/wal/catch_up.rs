@@ -35,7 +35,7 @@ pub(crate) struct Spans(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Oldest first.
+    /// The spans, oldest first.
     spans: VecDeque<Span>,
     /// The highest index in the segments that were removed since the start.
     removed_index: u64,
@@ -178,8 +178,8 @@ impl WalReader {
         self.check_spans(config, spans[0].segment, spans).await
     }
 
-    /// Like `check_newest_segment`, but reads only its header and its last records, unless those are large.
-    /// That shows whether the file was truncated, or replaced by a copy that the appends do not reach.
+    /// Like `check_newest_segment`, but reads only the header and, unless they are large, the last records.
+    /// This detects a file that was truncated, or replaced by a copy while appends still go to the original.
     pub(crate) async fn check_end(&self, config: &WalConfig) -> Result<(), DiskError> {
         let last = *self.spans.lock().spans.back().expect("a segment has begun");
         let is_small = last.end.end_offset() - last.start.end_offset() <= 8 * SPAN_BYTES;

@@ -1,11 +1,11 @@
-//! Empty files that show how far the WAL has reached. They are only lower bounds, because earlier releases do
-//! not write them.
+//! Empty marker files that record the extent of the WAL. They are only lower bounds, because earlier releases
+//! do not write them.
 //!
-//! - `member/segment-N`: nothing in a segment says that another one follows, so the loss of the newest would
-//!   look like a shorter log. The marker becomes durable after its segment, and before any record in it is
-//!   acknowledged.
-//! - `member/stopped-N-OFFSET`: damage that includes the closing record would look like a torn write. The
-//!   marker shows how much of segment N was durable at the last clean stop.
+//! - `member/segment-N`: a segment does not record whether another one follows, so the loss of the newest
+//!   would look like a shorter log. The marker becomes durable after its segment, and before any record in it
+//!   is acknowledged.
+//! - `member/stopped-N-OFFSET`: corruption that includes the closing record would look like a torn write. The
+//!   marker records how much of segment N was durable at the last clean stop.
 
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
@@ -114,7 +114,7 @@ impl Wal {
         }
         let (disk, config) = (&*self.disk, &self.config);
         let marker = path(config, newest);
-        // A rename needs no free inode.
+        // Rename the previous marker if there is one, because a rename needs no free inode.
         let placed = match Markers::read(disk, config).await?.segment {
             1 => disk.create(&marker).await.map(drop),
             older if older < newest => disk.rename(&path(config, older), &marker).await,

@@ -48,7 +48,7 @@ const FIRST_SEGMENT_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The temporary file name of a segment that is being created.
 const UNFINISHED: &str = "next.wal.tmp";
-/// The operation that errors name when there is no space for a segment.
+/// The operation name in the error that is returned when there is no space for a segment.
 const ALLOCATE_OPERATION: &str = "allocate space for";
 
 /// The location and owner of a WAL.
@@ -264,8 +264,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes the oldest segment if a snapshot at `covered` has its entries and it is not retained for other
-    /// members. Returns whether it did. Retained segments may take at most half of the free space.
+    /// Removes the oldest segment if a snapshot at index `covered` includes its entries and it is not
+    /// retained for other members. Returns whether it was removed. Retained segments may take at most half of
+    /// the free space.
     pub(crate) async fn remove_if_unneeded(
         &mut self,
         covered: u64,

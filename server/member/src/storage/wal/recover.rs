@@ -66,7 +66,7 @@ impl OpenError {
         )
     }
 
-    /// Whether bytes were lost, as opposed to a mistake that an operator can undo.
+    /// Whether the error indicates corrupt or lost data, as opposed to an operator error that can be undone.
     pub(crate) fn is_corruption(&self) -> bool {
         match self {
             OpenError::Segment { cause, .. } => {
@@ -236,7 +236,7 @@ struct Newest {
 }
 
 impl Newest {
-    /// `contents` was read from a file of `found_bytes` bytes.
+    /// Builds this from the `contents` of a segment file that is `found_bytes` long.
     fn of(contents: &SegmentContents, found_bytes: u64) -> Newest {
         Newest {
             chain: contents.chain,
@@ -314,7 +314,7 @@ pub(super) async fn read(
         }
         at += piece.len() as u64;
         for part in piece.chunks(DECODED_BYTES) {
-            // A salvage keeps the records before an error.
+            // Keep the records decoded before an error, because a salvage uses them.
             let pushed = reader.push(part);
             if let Some(header) = reader.header().filter(|_| !has_begun) {
                 added.begin_segment(header).map_err(does_not_fit)?;

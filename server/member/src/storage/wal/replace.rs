@@ -95,7 +95,7 @@ pub(crate) async fn read_fragments(
     Ok(fragments)
 }
 
-/// Reads a file into `bytes`, with ones in place of the pages that the device cannot read.
+/// Reads a file into `bytes`. Pages that the device cannot read are filled with ones.
 async fn read_segment(disk: &dyn Disk, path: &Path, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
     let file = disk.open(path).await.context("open", path)?;
     let length = usize::try_from(file.length().await.context("measure", path)?).unwrap_or(usize::MAX);
@@ -107,7 +107,7 @@ async fn read_segment(disk: &dyn Disk, path: &Path, bytes: &mut Vec<u8>) -> Resu
     Ok(())
 }
 
-/// The member that the newest intact segment header names, with a boot count of 0.
+/// Reads the member's identity from the newest intact segment header. The boot count is set to 0.
 pub(crate) async fn read_identity(disk: &dyn Disk, dir: &Path) -> Option<Meta> {
     for number in segment_numbers(&disk.list(dir).await.ok()?).into_iter().rev() {
         if let Some(SegmentHeader { cluster, member, incarnation, .. }) =
@@ -129,10 +129,11 @@ pub(crate) async fn has_corrupt_version(disk: &dyn Disk, path: &Path) -> bool {
     repair::has_corrupt_version(&read_header(disk, path).await)
 }
 
-/// Replaces the log with one that reaches back to a durable manifest.
+/// Replaces the WAL with `log`, which must start at a durable manifest.
 ///
-/// The new segment's number leaves a gap, and the old segments are removed oldest first. No release therefore
-/// starts from a mixture left by a crash, and the replacement can be repeated.
+/// The new segment's number leaves a gap, and the old segments are removed oldest first. If a crash leaves
+/// both old and new segments, every release rejects the WAL because of the gap, and the replacement can be
+/// retried.
 pub(crate) async fn replace(
     disk: &dyn Disk,
     config: &WalConfig,

@@ -14,7 +14,7 @@ use detcd_engine::wal::{ExpectedSegment, SegmentReader};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Short enough for an operator to distinguish a long replay from a hung start.
+/// The interval between progress messages, which let an operator distinguish a long replay from a hung start.
 const PROGRESS_INTERVAL_MS: u64 = 5000;
 
 /// Why the second pass failed.
@@ -114,8 +114,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// On a full disk the values stay in memory, so that the member can start and an operator can delete
-    /// keys.
+    /// Flushes the write buffer if it is full. If the disk is full, the values stay in memory, so that the
+    /// member can start and an operator can delete keys.
     async fn flush(&mut self) -> Result<(), DiskError> {
         if self.is_disk_full {
             return Ok(());

@@ -7,7 +7,8 @@
 use std::ops::Range;
 
 const BLOCK_BYTES: u64 = 4096;
-/// The sync that follows also writes these zeros, so a larger step would show in the tail latency.
+/// The number of bytes zeroed at a time. The next sync must also write them, so a larger value would increase
+/// tail latency.
 const STEP_BYTES: u64 = 256 * 1024;
 const SMALL_WRITE_BYTES_MAX: u64 = 16 * 1024;
 /// Zeroing begins after this many small writes in a row.
@@ -42,7 +43,8 @@ mod tests {
 
     const SEGMENT_BYTES: u64 = 1_000_001;
 
-    /// Each write that fits, with the range that is zeroed after it.
+    /// Simulates writes of these sizes. Returns the range of each write that fits, and the range zeroed after
+    /// it.
     fn run(sizes: impl IntoIterator<Item = u64>) -> Vec<(Range<u64>, Option<Range<u64>>)> {
         let (mut ahead, mut end) = (ZeroAhead::default(), 0);
         let writes = sizes.into_iter().map(|size| {
