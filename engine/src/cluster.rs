@@ -17,8 +17,8 @@
 //! | learner | no | no | serializable reads, if configured |
 //! | witness | yes | no | no data |
 //! | in the cooldown after a handover | yes | as a last resort | yes |
-//! | full disk | yes | as a last resort | if no space is needed; a follower is unready if a quorum has room |
-//! | damaged, or hung disk | if it can write its WAL | as a last resort | best effort, but is not ready |
+//! | full disk | yes | as a last resort | if no space is needed; a follower in a full minority is unready |
+//! | corrupt or hung disk | if it can write its WAL | as a last resort | best effort, but is not ready |
 //! | lacks acknowledged entries, or has detected a second history | no | no | no |
 
 mod condition;
@@ -47,9 +47,9 @@ pub use succession::{Handover, HandoverCause};
 use crate::ids::MemberId;
 use crate::request::{Alarm, AlarmKind};
 
-/// Raised along with a CORRUPT alarm when members have committed different data. It also blocks linearizable
-/// reads, which any other CORRUPT alarm allows, as in etcd. A reserved member ID distinguishes it, because
-/// etcd's API has no other alarm type.
+/// The alarm that marks a fork: it is raised along with a CORRUPT alarm when members have committed different
+/// data. Unlike other CORRUPT alarms, which allow linearizable reads as in etcd, it blocks them too. It is
+/// distinguished by a reserved member ID, because etcd's API has no other alarm type.
 pub const TWO_HISTORIES: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(u64::MAX) };
 
 /// The two alarms to raise when `member` has a second history.

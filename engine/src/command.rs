@@ -32,11 +32,11 @@ pub(crate) use membership::{decode_urls, put_urls};
 /// operation of its parent's budget, so accepted client requests stay well below it.
 pub const TXN_DEPTH_MAX: usize = 200;
 
-/// The largest unit that a reader accepts: a section of a snapshot, a page of a backup, or a gRPC response.
+/// The maximum size of a snapshot section, a backup page or a gRPC response that a reader accepts.
 pub(crate) const UNIT_BYTES_MAX: usize = 2 << 30;
 
-/// The maximum size of a command, regardless of `--max-request-bytes`. The margin leaves room for the data
-/// that precedes its value in a unit.
+/// The maximum size of a command, regardless of `--max-request-bytes`. The margin below `UNIT_BYTES_MAX` is
+/// for the data that precedes the value in a section, page or response.
 #[doc(hidden)]
 pub const COMMAND_BYTES_MAX: usize = UNIT_BYTES_MAX - (32 << 20);
 
@@ -112,14 +112,14 @@ pub enum DowngradeStep {
 #[derive(Clone, Debug)]
 pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
-    /// A membership change, which needs its own entry.
+    /// Whether the command is a membership change, which needs its own entry.
     pub(crate) changes_members: bool,
-    /// The leader may have to evaluate the command's compares before proposing it.
+    /// Whether the leader may have to evaluate the command's compares before proposing it.
     pub(crate) may_be_costly: bool,
 }
 
 impl Encoded {
-    /// `bytes` must be the encoding of `command`.
+    /// Wraps `bytes`, which must be the encoding of `command`.
     pub(crate) fn new(bytes: Bytes, command: &Command) -> Encoded {
         Encoded { bytes, changes_members: matches!(command, Command::Membership(..)), may_be_costly: false }
     }
@@ -146,7 +146,7 @@ impl From<LeaderRefusal> for RequestError {
 pub use crate::released::command::*;
 
 impl Command {
-    /// Whether it changes keys or leases.
+    /// Whether the command changes keys or leases.
     pub(crate) fn changes_data(&self) -> bool {
         match self {
             Command::Put(_)

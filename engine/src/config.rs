@@ -14,7 +14,7 @@ pub struct Config {
     pub member: MemberId,
     /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The incarnation of its data directory.
+    /// The incarnation of this member's data directory.
     pub incarnation: Incarnation,
     /// The number of times this member has started, including this start. Part of every request ID and
     /// command ID.
@@ -40,8 +40,8 @@ pub struct Config {
     pub snapshot_commands_min: u64,
     /// `--quota-backend-bytes`: the state's size at which NOSPACE is raised.
     pub quota_bytes: u64,
-    /// Log kept in memory for followers that lag. The server reads older entries from the WAL. Also bounds
-    /// the committed entries that a restart holds in memory.
+    /// The maximum size of the log that is kept in memory for lagging followers. The server reads older
+    /// entries from the WAL. Also bounds the committed entries that a restart holds in memory.
     pub log_bytes_max: usize,
     /// The maximum total size of the commands in one entry. A single command may exceed it.
     pub entry_bytes_max: usize,
@@ -54,9 +54,9 @@ pub struct Config {
     pub pending_requests_max: usize,
     /// `--strict-reconfig-check` and `--max-learners`.
     pub change_rules: ChangeRules,
-    /// Until the leader has been up this long, the quorum check of a membership change treats all other
-    /// members as unhealthy, because members that are flapping or still starting also send occasional
-    /// messages.
+    /// The uptime that a leader needs before the quorum check of a membership change counts any other member
+    /// as healthy. The delay is needed because members that are flapping or still starting also send
+    /// occasional messages.
     pub healthy_after_ms: u64,
     /// `--watch-progress-notify-interval`.
     pub watch_progress_interval_ms: u64,

@@ -28,7 +28,8 @@ use crate::ids::{ClusterId, LeaseId};
 const RECORD_TAG: u64 = 0xdecd_6a7e_c000_0000;
 const RECORD_CLUSTER_MASK: u64 = (1 << 30) - 1;
 
-/// Marks an unfinished switch that may have taken this etcd cluster off its addresses.
+/// A persistent marker for an unfinished switch, during which this etcd cluster may have stopped serving at
+/// its client addresses.
 ///
 /// detcd stores it as a lease without keys, which the members of every release accept, and which never
 /// expires while the gate is not open.
@@ -36,7 +37,7 @@ const RECORD_CLUSTER_MASK: u64 = (1 << 30) - 1;
 pub struct Record(u64);
 
 impl Record {
-    /// The lease only has to last from `Record` to `Close`.
+    /// The TTL of a record's lease, which only has to last from `Step::Record` to `Step::Close`.
     pub const TTL_SECS: i64 = 60;
 
     /// The record for a switch from or to this etcd cluster.
@@ -74,21 +75,22 @@ pub enum Direction {
     Back,
 }
 
-/// The next step of a cutover. "etcd" means the cluster without the gate.
+/// The next step of a cutover. "etcd" means the cluster without the gate. A *fence* is a CORRUPT alarm that
+/// blocks etcd's writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Check the members and their addresses, show the plan, and prompt for confirmation unless
     /// `is_confirmed`. This step is read-only.
     Review,
-    /// Read detcd's revision and its record.
+    /// Read detcd's revision and its stored `Record`, if any.
     Recall,
-    /// Ask whether to restart etcd and finish the recorded switch.
+    /// Prompt the operator to confirm restarting etcd and finishing the recorded switch.
     Confirm,
-    /// Supersede any other run.
+    /// Increment the gate's attempt number, which supersedes any other run.
     Claim,
     /// Compare the clusters, copy auth, and replay until the lag is small.
     CatchUp,
-    /// Raise this attempt's fence at etcd.
+    /// Block etcd's writes by raising this attempt's fence alarm.
     Fence,
     /// Store this record, and then check that the gate is unchanged. An abort then either finds the record or
     /// stops this run.
@@ -103,20 +105,20 @@ pub enum Step {
     /// Make every detcd member bind its addresses until the run ends or is cancelled. Monitor etcd as in
     /// `Stop`.
     TakeAddresses,
-    /// Let detcd serve.
+    /// Open the gate, so that detcd serves clients.
     Open,
     /// Make detcd a shadow again, which frees the addresses.
     Release,
     /// Run the operator's start command, unless every etcd member already serves at the addresses and passes
     /// `accepts`.
     Restart,
-    /// Wait until some etcd serves at the addresses.
+    /// Wait until an etcd cluster serves at the client addresses, and read its ID and revision.
     Identify,
-    /// Raise this attempt's fence at the wrong cluster that `Restart` has started.
+    /// Block writes to the cluster that `Restart` started, because it is not the expected one.
     FenceWrongCluster,
     /// Supersede this and any other run, and undo `Close`.
     Cancel,
-    /// Disarm the fences that the gate supersedes.
+    /// Disarm the fence alarms of earlier attempts.
     Unfence,
     /// Delete the record.
     Forget,
@@ -144,7 +146,7 @@ pub enum Verdict {
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// For a step that has no other result.
+    /// The step succeeded, and has no other result.
     Succeeded,
     /// The gate after an attempt to set it to `Cutover::wanted_gate`.
     Gate(Gate),
@@ -164,7 +166,7 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug)]
 pub struct Cutover {
     direction: Direction,
-    /// The operator asked for an abort.
+    /// Whether the operator requested an abort.
     aborts: bool,
     gate: Gate,
     step: Step,
@@ -180,7 +182,7 @@ pub struct Cutover {
 }
 
 impl Cutover {
-    /// `gate` is the result of a linearizable read.
+    /// Starts a run. `gate` must come from a linearizable read.
     pub fn new(direction: Direction, aborts: bool, gate: Gate) -> Cutover {
         Cutover {
             direction,
@@ -228,7 +230,7 @@ impl Cutover {
         expected.is_none_or(|record| record == Record::of(seen.cluster)) && seen.revision >= self.revision
     }
 
-    /// `None` unless the step consists of setting the gate.
+    /// The gate value that the current step must set, or `None` if the step does not change the gate.
     pub fn wanted_gate(&self) -> Option<Gate> {
         Some(self.gate.next(match (self.step, self.direction) {
             (Step::Claim, _) => self.gate.phase,
@@ -282,7 +284,8 @@ impl Cutover {
 
     fn after_recall(&mut self, stored: Option<Record>, revision: i64) -> Step {
         self.revision = revision;
-        // Once a review has found all members alive, this run's own record shows whether it stopped any.
+        // After a review has found all etcd members alive, ignore the stored record: only this run can have
+        // stopped any since then.
         if self.reviewed.is_none() {
             self.record = stored;
         }
@@ -331,8 +334,8 @@ impl Cutover {
     fn after_failure(&mut self) -> Step {
         match self.step {
             Step::Review | Step::Confirm | Step::Claim | Step::CatchUp => Step::Done(Verdict::Refused),
-            // A restart that fails on one host may still have started a quorum. The next replay deletes a
-            // leftover record.
+            // Continue despite the failure. A restart that fails on one host may still have started a quorum,
+            // and the next replay deletes a leftover record.
             Step::Restart | Step::Forget => self.after_success(),
             Step::Recall | Step::Identify | Step::FenceWrongCluster | Step::Cancel | Step::Unfence => {
                 Step::Done(Verdict::Unfinished)

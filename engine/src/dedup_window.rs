@@ -10,8 +10,8 @@ use crate::codec::{DecodeError, Decoder, Encode};
 use crate::ids::{CommandId, MemberId};
 use std::collections::BTreeMap;
 
-/// The numbers tracked per member, in an 8 KiB bitmap. At 20,000 commands per second through one member, this
-/// covers three seconds; a forward is retried after one election timeout.
+/// How many command numbers are tracked per member, in an 8 KiB bitmap. At 20,000 commands per second through
+/// one member, this covers three seconds; a forward is retried after one election timeout.
 const WINDOW: u64 = 65_536;
 const WINDOW_BYTES: usize = (WINDOW / 8) as usize;
 

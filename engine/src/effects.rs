@@ -22,7 +22,7 @@ use crate::txn::{self, Unfinished};
 // Re-exported because release b3f1ceb defined it in this module.
 pub use crate::watch::WatchEffects;
 
-/// The effects of one turn.
+/// The effects of one loop iteration.
 #[derive(Debug, Default, PartialEq)]
 pub struct Effects {
     /// Messages to send immediately.
@@ -46,11 +46,11 @@ pub struct Effects {
     pub received: Vec<SnapshotVerdict>,
     /// The senders of rejected messages, with the reasons. Log them with a rate limit.
     pub refused: Vec<(MemberId, String)>,
-    /// This member can never catch up. The process must exit.
+    /// Set if this member has lost acknowledged entries and can never catch up. The process must exit.
     pub log_lost: Option<LogLost>,
-    /// This member's state differs from the cluster's. The process must exit.
+    /// Set if this member's state differs from the cluster's. The process must exit.
     pub diverged: Option<Diverged>,
-    /// The cluster requires a newer release. The process must exit.
+    /// Set if the cluster requires a newer release. The process must exit.
     pub too_new: Option<TooNew>,
     /// The new membership, if it changed. The transport needs its peer URLs.
     pub members: Option<Vec<Member>>,
@@ -61,7 +61,7 @@ pub struct Effects {
     pub compactions: Vec<CompactionStep>,
     /// Changes to the set of simple tokens, in order.
     pub tokens: Vec<TokenChange>,
-    /// A snapshot from the leader replaced the state.
+    /// Set if a snapshot from the leader replaced the state.
     pub installed: Option<Installed>,
     /// Index and state hash after each entry applied and each snapshot installed, in order; empty unless
     /// `Config::reports_hashes`.
@@ -178,7 +178,8 @@ pub struct Read {
 }
 
 impl Read {
-    /// False if `missing_values` is certain to return `None`. It does not look at the store.
+    /// Whether evaluating the read may need stored values. If false, `missing_values` returns `None`. This
+    /// check does not access the store.
     #[doc(hidden)]
     pub fn may_read_values(&self) -> bool {
         let sorts = |range: &RangeRequest| range.target == SortTarget::Value;
@@ -203,8 +204,8 @@ impl Read {
         })
     }
 
-    /// The memory needed for the records that `evaluate` returns. With `scans`, ranges in key order need
-    /// none.
+    /// The memory needed for the records that `evaluate` returns. If `scans` is true, ranges in key order are
+    /// scanned later and are not counted.
     #[doc(hidden)]
     pub fn listing_bytes(&self, scans: bool) -> ListingBytes {
         let of_range = |range| self.view.listing_bytes(range, scans);

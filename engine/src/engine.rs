@@ -1,9 +1,9 @@
 //! The engine: one member's control flow, from events to output.
 //!
-//! The server works in *turns*. It passes a batch of events to `handle`, and then calls `poll` once. `poll`
-//! runs the timers, proposes new commands to Raft, applies committed entries, and returns the work for the
-//! server. The requests of one turn share one log entry, one read-index round and one WAL write; this is how
-//! group commit is implemented.
+//! Each iteration of the server's loop (a *turn*) passes a batch of events to `handle`, and then calls `poll`
+//! once. `poll` runs the timers, proposes new commands to Raft, applies committed entries, and returns the
+//! work for the server. The requests of one iteration share one log entry, one read-index round and one WAL
+//! write; this is how group commit is implemented.
 //!
 //! ```text
 //!   Request ──► requests ──┬─ command ─► proposals ─► raft ─ committed ─► applying ─► replies, watches
@@ -125,7 +125,7 @@ pub struct Engine {
     limits: Limits,
     backlog: Backlog,
     deadlines: Deadlines,
-    /// Present while a restored cluster holds its leases.
+    /// Present while lease expiry is suspended after a restore (see `standby`).
     standby: Option<Standby>,
     /// The gate's phase after the last applied entry, used to detect changes.
     phase: Phase,
@@ -153,14 +153,14 @@ pub struct Engine {
     leadership: Leadership,
     cluster: Coordinator,
     catch_up_limit: Option<CatchUpLimit>,
-    /// The last `Job::Retain`.
+    /// The WAL retention that was last requested with `Job::Retain`.
     retention: Retention,
     departure: Departure,
     roster: Roster,
     backoff: Backoff,
     counters: Counters,
 
-    // The output of the current turn.
+    // The output of the current loop iteration.
     effects: Effects,
     jobs: Vec<Job>,
     handover: Option<Handover>,
@@ -177,7 +177,7 @@ struct Backoff {
     attributes: Time,
     /// Proposing a lower cluster version.
     version: Time,
-    /// Asking the peers whether this member was removed.
+    /// Querying the peers about this member's removal.
     membership: Time,
     /// Checking for lost forwarded proposals.
     forwards: Time,
@@ -297,7 +297,7 @@ impl Engine {
         }
     }
 
-    /// Ends the turn, and returns the work for the server.
+    /// Ends the loop iteration, and returns the work for the server.
     pub fn poll(&mut self) -> Output {
         self.run_timers();
         self.note_leadership();

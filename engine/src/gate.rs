@@ -11,7 +11,8 @@ const ATTEMPT_BITS: u32 = 30;
 const ATTEMPT_MASK: u64 = (1 << ATTEMPT_BITS) - 1;
 /// The upper 32 bits of the member ID that carries a gate.
 const GATE_TAG: u64 = 0xdecd_6a7e;
-/// The upper 16 bits of the member ID of a fence. The next 18 are from the cluster ID.
+/// The upper 16 bits of the member ID in a fence alarm (see `Gate::fence`). The next 18 bits come from the
+/// cluster ID.
 const FENCE_TAG: u64 = 0xfe0c;
 const FENCE_CLUSTER_MASK: u64 = (1 << 18) - 1;
 
@@ -44,23 +45,23 @@ pub struct Gate {
     pub attempt: u32,
 }
 
-/// How a member uses the client addresses that it takes over.
+/// How a member uses the client addresses that it takes over from etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressUse {
-    /// Leaves them to etcd.
+    /// Does not bind the addresses, so that etcd can use them.
     Release,
-    /// Binds them, so that etcd cannot, and accepts no connection.
+    /// Binds the addresses so that etcd cannot, but accepts no connections.
     Hold,
-    /// Serves clients on them.
+    /// Serves clients on the addresses.
     Serve,
 }
 
 impl Gate {
-    /// The error for a request that the phase excludes. The engine has no other use for it, and the server
-    /// replaces its text.
+    /// The error for a request that the current phase forbids. The engine does not use this variant
+    /// otherwise, so the server can replace its text.
     pub const REJECTION: RequestError = RequestError::NotSupportedForLearner;
 
-    /// The gate after one change to this phase.
+    /// Returns the gate with the given phase and the next attempt number.
     #[must_use]
     pub fn next(self, phase: Phase) -> Gate {
         Gate { phase, attempt: (self.attempt + 1) & ATTEMPT_MASK as u32 }
@@ -95,13 +96,13 @@ impl Gate {
             .then_some(Gate { phase, attempt: (id & ATTEMPT_MASK) as u32 })
     }
 
-    /// The member ID of the CORRUPT alarm with which this attempt fences etcd. `cluster` is the one that has
-    /// the gate.
+    /// The member ID of this attempt's *fence*: the CORRUPT alarm that blocks etcd's writes. `cluster` is the
+    /// cluster that has the gate.
     pub fn fence(self, cluster: ClusterId) -> u64 {
         FENCE_TAG << 48 | (cluster.0 & FENCE_CLUSTER_MASK) << ATTEMPT_BITS | u64::from(self.attempt)
     }
 
-    /// Whether an earlier attempt of the same cluster has raised the alarm with this member ID. Only those
+    /// Whether `id` identifies the fence alarm of an earlier attempt by the same cluster. Only those alarms
     /// may be disarmed.
     pub fn supersedes_fence(self, cluster: ClusterId, id: u64) -> bool {
         (Gate::default().fence(cluster)..self.fence(cluster)).contains(&id)

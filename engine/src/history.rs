@@ -33,12 +33,12 @@ use twox_hash::XxHash3_128;
 pub const FORK_PREFIX: &str = "the cluster has two histories";
 /// The index of the empty state, with which every log begins.
 pub(crate) const FIRST_INDEX: u64 = 1;
-/// Older epochs are dropped. This bounds a history at 24 KiB.
+/// The maximum number of epochs in a history, which bounds it at 24 KiB. Older epochs are dropped.
 const EPOCHS_MAX: usize = 1024;
 /// Marks `Epoch::is_chosen` in an encoded epoch ID.
 const CHOSEN_BIT: u64 = 1 << 63;
 
-/// A positive 63-bit number.
+/// An epoch's ID: a positive 63-bit number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochId(NonZeroU64);
 
@@ -78,7 +78,8 @@ impl EpochId {
         EpochId::from_number(attributes.incarnation.0).filter(|_| attributes.id == MemberId(0))
     }
 
-    /// Decodes the entry to find its epoch ID, so call it only for the first entry of a term.
+    /// Returns the epoch ID in the entry, if any. This decodes the entry, so call it only for the first entry
+    /// of a term.
     pub(crate) fn in_entry(entry: &LogEntry) -> Option<EpochId> {
         EpochId::in_proposals(&command::decode_entry(entry.data.clone()).ok()?)
     }
@@ -87,12 +88,13 @@ impl EpochId {
 /// The entries of one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Epoch {
-    /// The oldest epoch of a history may have begun earlier.
+    /// The index of the epoch's first known entry. The oldest epoch of a history may have begun earlier.
     first_index: u64,
     term: u64,
-    /// `None` on a witness, or if a release before 0.1.2 wrote the epoch or stored its beginning.
+    /// The epoch's ID. `None` on a witness, or if a release before 0.1.2 wrote the epoch or stored its
+    /// beginning.
     id: Option<EpochId>,
-    /// An operator started this epoch with a restore or a recovery.
+    /// Whether an operator started this epoch with a restore or a recovery.
     is_chosen: bool,
 }
 
@@ -109,7 +111,7 @@ impl Epoch {
 /// The newest epochs of a committed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// Non-empty, and sorted by index and by term.
+    /// The epochs, sorted by index and by term. Never empty.
     epochs: Arc<Vec<Epoch>>,
     last_index: u64,
 }
@@ -117,13 +119,13 @@ pub struct History {
 /// How two histories relate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// The longer one contains the shorter one.
+    /// The shorter history is a prefix of the longer one.
     Prefix,
     /// The histories have different entries at this index, and are not known to differ before it.
     Fork(u64),
     /// The histories have no entry in common.
     Unrelated,
-    /// No difference is known, but an ID or an epoch is missing where the shorter one ends.
+    /// No difference was found, but the epoch or its ID is unknown at the end of the shorter history.
     Unknown,
 }
 
@@ -242,7 +244,8 @@ impl History {
         }
     }
 
-    /// Whether an operator has chosen this history over `other`, which has no entry from after that choice.
+    /// Whether an operator has chosen this history with a restore or a recovery, and `other` shares none of
+    /// the epochs that followed it.
     pub(crate) fn supersedes(&self, other: &History) -> bool {
         let Some(chosen) = self.epochs.iter().rposition(|epoch| epoch.is_chosen) else { return false };
         !self.epochs[chosen + 1..]
@@ -260,7 +263,8 @@ impl History {
         [index, index + 1].into_iter().all(|index| self.epoch_at(index).is_some_and(|epoch| epoch.is_chosen))
     }
 
-    /// Whether no leader has committed anything since a restore or a recovery.
+    /// Whether the last epoch is a restore or a recovery, meaning that no leader has committed anything
+    /// since.
     pub(crate) fn ends_with_choice(&self) -> bool {
         self.last().is_chosen
     }
@@ -280,7 +284,7 @@ impl History {
         *self == History::ending_at(self.position())
     }
 
-    /// The last index, and then the first index, the term and the ID of each epoch.
+    /// Serializes the history as its last index, followed by the first index, term and ID of each epoch.
     pub(crate) fn to_numbers(&self) -> impl Iterator<Item = u64> {
         let numbers = |epoch: &Epoch| {
             let id = epoch.id.map_or(0, EpochId::number) | if epoch.is_chosen { CHOSEN_BIT } else { 0 };

@@ -48,7 +48,7 @@ pub enum Input {
     /// Requests this many checkpoints in a row, however short the log is. Each replaces the oldest one on
     /// disk and the log before it.
     CheckpointsWanted(u8),
-    /// Whether the disk has room for the log to grow. Initially assumed to be true.
+    /// Reports whether the disk has space for the log to grow. Initially assumed to be true.
     LogRoom(bool),
     /// This write and all earlier ones are durable.
     Persisted(PersistId),

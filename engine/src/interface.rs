@@ -25,9 +25,9 @@ pub struct Setup {
     pub reads_wal: bool,
     /// `--snapshot-catchup-entries`.
     pub catch_up_commands_max: Option<u64>,
-    /// The member was restored, and holds its leases until applications use them.
+    /// Whether the member was restored, and must not expire its leases until applications use them.
     pub is_on_standby: bool,
-    /// Checkpoints that are due at once, for example to replace files of an older format.
+    /// The number of checkpoints to write immediately, for example to replace files of an older format.
     pub checkpoints_wanted: u8,
     /// `--compact-on-pressure`.
     pub compacts_on_pressure: bool,
@@ -42,7 +42,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Half the range of read attempt numbers that is reserved for one boot.
+    /// The exclusive upper bound of `numbers_offset`: half of one boot's range of read attempt numbers.
     pub const NUMBERS_OFFSET_END: u64 = 1 << 39;
 }
 
@@ -50,12 +50,12 @@ impl Setup {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// An input that does not release any standby lease.
+    /// An input that does not count as application traffic, and so releases no lease held on standby.
     Input(Input),
-    /// A request or a new watcher of an application, as opposed to a migration or a backup.
+    /// A request or a new watcher from an application, as opposed to a migration or a backup.
     Application(Input),
-    /// A request of the migration that a shadow follows. Its writes fail once the cluster is no longer a
-    /// shadow.
+    /// A request from the migration that replays another cluster's writes into this one. Its writes fail once
+    /// the gate has left `Phase::Shadow`.
     Replay(Input),
     /// A connection to this member was reset and the next one was refused, so its process is gone.
     MemberGone(MemberId),
@@ -102,8 +102,8 @@ pub enum StorageEvent {
     IndexCorrupt,
     /// A scrub found a corrupt WAL segment or manifest, so the WAL must not be read for other members.
     WalCorrupt,
-    /// Whether there are values that this member cannot read and no peer has supplied. It should then not
-    /// lead.
+    /// Reports whether there are values that this member cannot read and no peer has supplied. If so, the
+    /// member should not lead.
     Damaged(bool),
 }
 
@@ -120,43 +120,47 @@ pub struct Survey {
     pub disk_bytes: Option<u64>,
 }
 
-/// The work for the server after a turn. The records in `effects` may be stubs (see [`crate::storage`]).
+/// The work for the server after a loop iteration. The records in `effects` may be stubs (see
+/// [`crate::storage`]).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Output {
     /// Messages, WAL writes, replies, checkpoints and reasons to exit.
     pub effects: Effects,
-    /// The cleanup that follows `effects.checkpoint`. `None` without one, and while an earlier cleanup runs.
+    /// The cleanup to run after `effects.checkpoint`. `None` if there is no checkpoint, or an earlier cleanup
+    /// is still running.
     pub cleanup: Option<CleanupPlan>,
     /// Storage work, to be done in any order.
     pub jobs: Vec<Job>,
-    /// Drop it on another thread: freeing a state or a write buffer can take a long time.
+    /// Obsolete states. Drop them on another thread, because freeing a state or a write buffer can be slow.
     pub garbage: Option<Garbage>,
-    /// The member's own condition.
+    /// This member's health.
     pub health: Health,
-    /// The server must store it whenever it changes, and before it exits for `Effects::diverged`.
+    /// The integrity faults detected so far. The server must persist them whenever they change, and before it
+    /// exits for `Effects::diverged`.
     pub evidence: Evidence,
     /// A snapshot was rejected only because its history cannot be compared. The member must restart and fetch
     /// the state.
     pub needs_state: bool,
-    /// A handover of leadership that began in this turn.
+    /// A leadership transfer that began in this iteration.
     pub handover: Option<Handover>,
-    /// Why the last membership change of this turn was rejected.
+    /// Why the last membership change of this iteration was rejected.
     pub rejection: Option<Rejection>,
     /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
     pub is_index_full: bool,
-    /// This member has proposed a compaction in this turn, to make room.
+    /// The compaction that this member proposed in this iteration to free space, if any.
     pub pressure: Option<Pressure>,
     /// The members whose NOSPACE alarms will be disarmed automatically.
     pub own_alarms: Vec<MemberId>,
-    /// A delete was rejected in this turn, because the memory budget has room only for this many deletions.
+    /// Set if a delete was rejected in this iteration for lack of memory: the number of deletions that the
+    /// memory budget allows.
     pub deletable_keys: Option<u64>,
-    /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin
-    /// without a pause.
+    /// Whether a compaction or a watcher's catch-up has more slices to run. If so, the next iteration should
+    /// begin immediately.
     pub has_more_work: bool,
-    /// Whether the member still holds the leases of a restored cluster.
+    /// Whether lease expiry is still suspended after a restore.
     pub is_on_standby: bool,
-    /// The witness has just refused its vote, because this member lacks entries.
+    /// Whether the witness has just rejected a vote request because this member lacks entries.
     pub is_stale: bool,
 }
 
@@ -168,7 +172,7 @@ pub struct Pressure {
     pub revision: i64,
     /// The limit that is nearly reached: "quota", "memory budget" or "disk".
     pub limit: &'static str,
-    /// A watcher still needed an older revision.
+    /// Whether the compaction removes revisions that a watcher still needs.
     pub overtakes_watcher: bool,
 }
 
@@ -190,7 +194,7 @@ pub enum Job {
 /// The entries that the WAL should keep even though checkpoints cover them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// The entries after this index.
+    /// Keep the entries after this index.
     pub after_index: u64,
     /// The size limit, above which the oldest entries are dropped.
     pub bytes_max: u64,

@@ -21,10 +21,10 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;
 use twox_hash::XxHash3_128;
 
-/// The only version number that identifies that release, because its snapshots and entries have the same
-/// version, 1, as the current ones.
+/// The WAL format version of release b3f1ceb. It is the only way to recognize that release's data, because
+/// its snapshots and entries have the same version, 1, as the current ones.
 pub const WAL_VERSION: u32 = 1;
-/// The segment header without its checksum. Version 2 appends the file length.
+/// The size of an old segment header without its checksum. Version 2 appends the file length.
 const HEADER_FIELDS_BYTES: usize = 88;
 
 /// Reads a whole WAL segment. `is_last` allows a torn tail.
@@ -49,12 +49,13 @@ pub fn read_segment(
     reader.finish()
 }
 
-/// A snapshot reader that verifies the release's checksums and state hash.
+/// Creates a reader for old snapshots, which verifies their checksums and the old state hash.
 pub fn snapshot_reader() -> Reader {
     Reader::with_layout(Layout { convert_header, state_hash })
 }
 
-/// Inserts each member's release, the removed members, the cluster version and the auth summary.
+/// Converts an old snapshot header by inserting each member's release, the removed members, the cluster
+/// version and the auth summary.
 fn convert_header(old: Bytes) -> Result<Bytes, DecodeError> {
     let mut from = Decoder::new(old.clone());
     let (mut new, mut copied) = (Vec::new(), 0);
@@ -103,7 +104,8 @@ pub fn convert_log(replay: LogReplay, meta: &SnapshotMeta, mut state: State) -> 
     let stored = replay.tail().hard_state;
     let mut log = match replay.finish(meta) {
         Ok(log) => log,
-        // The release adopted a received snapshot even if a crash preceded its WAL record.
+        // The old release adopted a received snapshot even if it crashed before writing the snapshot's WAL
+        // record.
         Err(ReplayError::NotInstalled { .. } | ReplayError::SnapshotDiffers { .. })
             if meta.index > stored.commit =>
         {
@@ -131,7 +133,7 @@ fn convert_entry(old: Bytes, state: &mut State) -> Result<Bytes, DecodeError> {
     };
     for _ in 0..count {
         let mut proposal = decode_command(from.bytes("command")?)?;
-        // That release had no limit on compared keys. Replaying under the current limit would drop an
+        // The old release had no limit on compared keys. Replaying under the current limit would drop an
         // acknowledged write.
         if let Command::Txn(txn) = &mut proposal.command {
             txn::resolve_excessive_compares(state.mvcc.current(), txn);
@@ -143,7 +145,8 @@ fn convert_entry(old: Bytes, state: &mut State) -> Result<Bytes, DecodeError> {
     Ok(new.finish())
 }
 
-/// Only the attributes command differs: it lacks the release at its end.
+/// Decodes a command in the old format. Only the attributes command differs: it lacks the trailing release
+/// field.
 fn decode_command(old: Bytes) -> Result<Proposal, DecodeError> {
     command::decode(old.clone()).or_else(|error| {
         let mut extended = old.to_vec();

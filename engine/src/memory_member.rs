@@ -55,7 +55,7 @@ pub struct MemoryMember {
     /// Values that apply is waiting for.
     loads: VecDeque<Missing>,
     compares: VecDeque<(CommandId, Box<Evaluation>)>,
-    /// The last rejection, until a script prints it.
+    /// The last membership change rejection, kept until a script prints it.
     pub(crate) rejection: Option<crate::interface::Rejection>,
     pub(crate) setup: Setup,
     /// Fully received snapshots that await the engine's verdict.
@@ -97,7 +97,7 @@ impl MemoryMember {
         self.engine = Some(Engine::start(self.config.clone(), recovered, None, self.setup, seed, now));
     }
 
-    /// Like `start`, but as the sole survivor of its cluster.
+    /// Like `start`, but forces a new single-member cluster, as after a loss of quorum.
     ///
     /// # Errors
     /// No cluster can continue from the data on disk. The disk is left unchanged.

@@ -48,7 +48,8 @@ pub enum PeerBody {
     },
     /// Requests the leader's commit index, confirmed by a quorum.
     ReadIndex {
-        /// Unique across all of the sender's boots, because a response may arrive after a restart.
+        /// The attempt number. Unique across the sender's boots, because a response may arrive after a
+        /// restart.
         attempt: u64,
     },
     /// The response to `ReadIndex`. It has no index if the sender is not the leader, or has not yet committed

@@ -37,7 +37,7 @@ impl Engine {
         self.handle(now, input.into());
     }
 
-    /// Ends the turn, and returns the effects for the caller to carry out.
+    /// Ends the loop iteration, and returns the effects for the caller to carry out.
     pub fn take_effects(&mut self) -> Effects {
         self.garbage.clear();
         let output = self.poll();

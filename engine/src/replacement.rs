@@ -14,9 +14,11 @@ use crate::membership::{Member, MembershipChange};
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_128;
 
-/// The bits of a new ID that count cancelled attempts, because no ID is used twice.
+/// The bits of a new member's ID that count cancelled attempts. Each attempt needs its own ID, because IDs
+/// are never reused.
 const ATTEMPT_BITS: u64 = 0xff;
-/// Marks a reserved URL. No URL that an operator registers ends in this character.
+/// The suffix that marks a URL as reserved for the new member until step 3. No URL that an operator registers
+/// ends in this character.
 const RESERVED_SUFFIX: char = '/';
 
 /// A cluster's current and former members.
@@ -42,7 +44,7 @@ fn first_id(old: MemberId, is_promoted: bool) -> MemberId {
     if old.is_witness() { id.to_witness() } else { id }
 }
 
-/// A member's peer URLs as they are after step 3.
+/// A member's peer URLs without `RESERVED_SUFFIX`, as they are after step 3.
 pub fn final_urls(member: &Member) -> Vec<String> {
     member.peer_urls.iter().map(|url| url.trim_end_matches(RESERVED_SUFFIX).to_owned()).collect()
 }
@@ -53,7 +55,7 @@ impl<'a> Replacements<'a> {
         Replacements { members, removed }
     }
 
-    /// The replacement that this ID was derived for.
+    /// The replacement in which `new` is the new member, if any.
     pub fn of_new(&self, new: MemberId) -> Option<Replacement> {
         let others = self.members.keys().chain(self.removed).filter(|old| **old != new);
         let mut candidates =
@@ -61,7 +63,7 @@ impl<'a> Replacements<'a> {
         candidates.find(|candidate| first_id(candidate.old, candidate.is_promoted).0 == new.0 & !ATTEMPT_BITS)
     }
 
-    /// The replacement of this member by a current one, whether finished or not.
+    /// The replacement of `old` by a current member, whether finished or not.
     pub fn of_old(&self, old: MemberId) -> Option<Replacement> {
         self.members.keys().filter_map(|new| self.of_new(*new)).find(|found| found.old == old)
     }
@@ -74,7 +76,7 @@ impl<'a> Replacements<'a> {
         learners.filter_map(unfinished).collect()
     }
 
-    /// Step 1, for a new member at these URLs.
+    /// Returns the first change of a replacement (step 1), which adds a learner at these URLs.
     pub fn begin(&self, old: &Member, mut peer_urls: Vec<String>) -> MembershipChange {
         let is_promoted = !old.is_learner || self.of_new(old.id).is_some_and(|earlier| earlier.is_promoted);
         let first = first_id(old.id, is_promoted);
@@ -88,15 +90,16 @@ impl<'a> Replacements<'a> {
         MembershipChange::Add { id, peer_urls, is_learner: true }
     }
 
-    /// Whether the old member no longer has a URL that the new one has reserved. Continuing would undo that
-    /// `member update`.
+    /// Whether a `member update` has moved the old member away from a URL that the new one has reserved.
+    /// Continuing the replacement would undo that update.
     pub(crate) fn has_moved(&self, Replacement { old, new, .. }: Replacement) -> bool {
         let mut reserved =
             self.members[&new].peer_urls.iter().filter_map(|url| url.strip_suffix(RESERVED_SUFFIX));
         reserved.any(|url| self.members[&old].peer_urls.iter().all(|own| own != url))
     }
 
-    /// Step 2 or 3, which must precede the new member's start.
+    /// The next change that must precede the new member's start: removing the old member (step 2) or updating
+    /// the URLs (step 3).
     pub fn next_preparation(&self, Replacement { old, new, .. }: Replacement) -> Option<MembershipChange> {
         if self.members.contains_key(&old) {
             return Some(MembershipChange::Remove(old));
@@ -118,7 +121,7 @@ mod tests {
         Member::new(id, vec!["http://a:1".to_owned()], is_learner)
     }
 
-    /// Returns the new member as of step 1.
+    /// Begins a replacement of `old`, and returns it.
     fn begin(old: &Member, removed: &[MemberId]) -> Replacement {
         let (members, removed) = ([(old.id, old.clone())].into(), removed.iter().copied().collect());
         let all = Replacements { members: &members, removed: &removed };

@@ -1,8 +1,8 @@
 //! Hooks for the simulator (docs/simulation.md#probes-and-tunables). Not a stable API.
 //!
 //! Only the simulator enables the `simulation` feature. Without it, `probe!` generates no code and `tunable!`
-//! is the shipped value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing with
-//! the feature until a simulation activates them on its own thread.
+//! is the production value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing
+//! with the feature until a simulation activates them on its own thread.
 
 #[cfg(feature = "simulation")]
 mod hooks;
@@ -18,8 +18,8 @@ pub const fn is_active() -> bool {
     false
 }
 
-/// For tests that target a state that random seeds do not reach. Dropping the returned guard panics unless
-/// this thread has hit the probe. Without the feature, it checks nothing.
+/// Asserts that a test reaches a state that random seeds do not. Dropping the returned guard panics unless
+/// this thread has hit the probe. Without the `simulation` feature, it checks nothing.
 #[must_use]
 pub fn require_probe(name: &'static str) -> impl Sized {
     #[cfg(feature = "simulation")]
@@ -53,8 +53,8 @@ macro_rules! probe {
     };
 }
 
-/// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the shipped
-/// value.
+/// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the production
+/// value `shipped`.
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 #[macro_export]
@@ -64,7 +64,7 @@ macro_rules! tunable {
     };
 }
 
-/// The shipped value.
+/// Expands to the production value.
 #[cfg(not(feature = "simulation"))]
 #[doc(hidden)]
 #[macro_export]

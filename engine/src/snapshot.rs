@@ -31,9 +31,9 @@ pub use transfer::{Checkpoint, OutgoingSnapshot, ReceivedSnapshot};
 pub use writer::Writer;
 pub(crate) use writer::{LEASE_BYTES, lease_payload};
 
-/// The log position and the voters of a state. A joining member has no voters yet, not even itself. If it
-/// used the member list that it was given, two members that join at once could elect each other without
-/// having the committed entries.
+/// The log position and the voters of a state. A joining member's state has no voters, not even itself. If it
+/// used its initial member list, two members that join at once could elect each other without having the
+/// committed entries.
 pub fn meta_of(state: &State) -> SnapshotMeta {
     meta_at(state.applied(), state.members())
 }

@@ -48,8 +48,8 @@ pub struct State {
     /// The leases that the store's index runs describe. Not replicated.
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
-    /// The members whose NOSPACE alarm is known to have been raised automatically, not by an operator. It is
-    /// derived from the log, but is not in the hash.
+    /// The members whose NOSPACE alarm is known to have been raised automatically, not by an operator. The
+    /// set is derived from the log, but is not part of the state hash.
     pub(crate) own_alarms: BTreeSet<MemberId>,
     pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
@@ -62,7 +62,7 @@ pub struct State {
     pub(crate) window: DedupWindow,
     /// Index and term of the last entry applied.
     pub(crate) applied: (u64, u64),
-    /// The history of the log up to that entry. It is not in the hash.
+    /// The history of the log up to the last applied entry. Not part of the state hash.
     pub(crate) history: History,
 }
 
@@ -98,7 +98,8 @@ impl StateView {
         &self.removed
     }
 
-    /// Whether no client has written a key, changed auth or holds a lease, and this is not a restored state.
+    /// Whether the cluster is unused: no key was written, auth is unchanged, there are no leases, and the
+    /// state is not a freshly restored one.
     #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         self.mvcc.revision() == 1
@@ -199,14 +200,14 @@ impl State {
         if is_restored { State { applied: RESTORED, history, ..self } } else { self }
     }
 
-    /// Turns a restored state into a shadow's state.
+    /// Sets the gate of a restored state to `Phase::Shadow`, so that only a migration's replay may write.
     #[doc(hidden)]
     #[must_use]
     pub fn into_shadow(self) -> State {
         State { gate: self.gate.next(Phase::Shadow), ..self }
     }
 
-    /// `None` while the member is joining.
+    /// The cutover gate, or `None` while the member is joining.
     #[doc(hidden)]
     pub fn gate(&self) -> Option<Gate> {
         (!self.is_joining()).then_some(self.gate)

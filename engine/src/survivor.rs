@@ -12,7 +12,7 @@
 //! **The other members are removed permanently.** Their messages are rejected, and a member that returns is
 //! notified of its removal and exits.
 //!
-//! **No counter value is reused.** The majority may have advanced further than the survivor, and clients
+//! **No counter value is reused.** The majority may have advanced further than this member, and clients
 //! remember revisions and, in their tokens, log indexes and auth revisions. All three are advanced by
 //! `SKIPPED`, and the store is compacted at the new revision. As a result, watches must restart, caching
 //! clients relist, and users log in again.
@@ -29,10 +29,10 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The revision bump that etcd recommends for a restored snapshot. It exceeds a week of writes at 1,500 per
-/// second; a member that is further behind is not a realistic survivor.
+/// second, and the surviving member is unlikely to lag by more.
 pub const SKIPPED: u32 = 1_000_000_000;
 
-/// Why a member cannot become the survivor of its cluster.
+/// Why a member cannot continue as a single-member cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// The member has no data.
@@ -68,7 +68,8 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
     continue_from(me, this, recovered, None)
 }
 
-/// Like [`alone`], but reserves a slot for each other member, and advances the revision by [`revision_jump`].
+/// Like [`alone`], but adds a learner to replace each removed member, and advances the revision by
+/// [`revision_jump`].
 ///
 /// # Errors
 /// See `alone`.
@@ -96,7 +97,7 @@ pub fn revision_jump(known: i64, unix_secs: u64) -> u64 {
     counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
 }
 
-/// `unix_secs` selects [`with_places`].
+/// Implements [`with_places`] if `unix_secs` is set, and `alone` otherwise.
 fn continue_from(
     me: MemberId,
     this: Release,
@@ -143,7 +144,7 @@ fn reserve_slots(state: &mut State, before: &State) {
     for old in before.members().values() {
         let peer_urls = final_urls(old);
         let is_taken = state.members.values().flat_map(final_urls).any(|url| peer_urls.contains(&url));
-        // A member that was already being replaced gets its slot through its successor.
+        // Skip a member that was already being replaced, because its replacement gets the slot.
         if state.removed.contains(&old.id) && !is_taken && before.replacements().of_old(old.id).is_none() {
             let id = state.replacements().begin(old, Vec::new()).member();
             state.members.insert(id, Member::new(id, peer_urls, true));
@@ -168,7 +169,8 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
         state.leases.detach_key(deleted.lease(), deleted.key());
     }
     write.finish();
-    // The boot count may be lost, and no earlier command can still arrive.
+    // Reset this member's dedup window, because its boot count may be lost. This is safe because no earlier
+    // command can still arrive.
     state.window.forget(me);
     remove_other_members(&mut state, mine);
     state.check_version(me, Release::THIS)?;

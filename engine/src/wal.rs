@@ -23,10 +23,10 @@
 //! acknowledged write or a vote is gone, and continuing would violate Raft's durability guarantee. A later
 //! record whose `synced_bytes` covers the invalid one proves the second case. Every record can be verified
 //! without its predecessors (its checksum covers its segment, its offset and the previous checksum, which it
-//! stores), so this proof can be found after any damage. The closing record provides it for the last batch.
-//! The only ambiguous case is damage to a last batch whose closing record never reached the disk. On an idle
-//! log, that window lasts until the operating system writes back unsynced data (30 s on Linux). On a busy
-//! log, the next batch serves as the proof.
+//! stores), so that later record can be found after any corruption. For the last batch, it is the closing
+//! record. The only ambiguous case is corruption of a last batch whose closing record never reached the disk.
+//! On an idle log, that window lasts until the operating system writes back unsynced data (30 s on Linux). On
+//! a busy log, it lasts until the next batch.
 //!
 //! See docs/data-format.md for the byte layout.
 

@@ -1,4 +1,5 @@
-//! This member's own condition: its disk latency, and whether it is full, damaged, degraded or stale.
+//! Tracks this member's own health: its disk latency, and whether it is out of space, has corrupt values,
+//! depends on the witness or lacks entries.
 
 use super::latency::Latency;
 use super::timing::{SLOW_WAL_MS, Timing};
@@ -23,12 +24,12 @@ pub enum DiskWork {
 impl DiskWork {
     /// All variants, in the order of their discriminants.
     pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
-    /// No write is applied while one of these hangs.
+    /// The operations that block all writes from being applied while they hang.
     const BLOCKING: [DiskWork; 2] = [DiskWork::Wal, DiskWork::Load];
 }
 
-/// A member's condition at the end of a turn. The health endpoints, the doctor, the log and the metrics all
-/// read it.
+/// A member's health at the end of a loop iteration. The health endpoints, the doctor, the log and the
+/// metrics all read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
@@ -50,14 +51,14 @@ pub struct Health {
     pub has_old_leader: bool,
     /// Some values cannot be read.
     pub is_damaged: bool,
-    /// The member has isolated itself from a second history.
+    /// The member has detected a second history, and has stopped participating in Raft.
     pub has_conflict: bool,
     /// Commits depend on the witness, according to the leader's last probe.
     pub is_degraded: bool,
 }
 
 impl Health {
-    /// Whether clients should use this member. A quorum of full disks does not make it false, because deletes
+    /// Whether clients should use this member. It stays true when a quorum of disks is full, because deletes
     /// must still be served.
     pub fn can_serve(&self) -> bool {
         !(self.are_writes_blocked()
@@ -92,7 +93,7 @@ pub(crate) struct Condition {
     forward_wait: ForwardWait,
     pub(crate) has_log_room: bool,
     pub(crate) has_checkpoint_room: bool,
-    /// Writes wait for the checkpoint in progress.
+    /// Whether the write buffers are full, so that writes wait for the checkpoint in progress.
     pub(crate) are_buffers_full: bool,
     /// NOSPACE is raised, but this member is well below its limits.
     pub(crate) has_ample_room: bool,
@@ -100,10 +101,10 @@ pub(crate) struct Condition {
     pub(crate) needed_revision: Option<i64>,
     /// Some values cannot be read.
     pub(crate) is_damaged: bool,
-    /// Commits depend on the witness. A new leader keeps its predecessor's value until it has determined its
-    /// own.
+    /// Whether commits depend on the witness. A new leader keeps the previous leader's value until it has
+    /// determined its own.
     pub(crate) is_degraded: bool,
-    /// The witness has refused its vote in this turn, because this member lacks entries.
+    /// Whether the witness rejected a vote request in this iteration because this member lacks entries.
     pub(crate) is_stale: bool,
 }
 
@@ -155,7 +156,7 @@ impl Condition {
         }
     }
 
-    /// `oldest` is `Survey::oldest_catch_up_read`.
+    /// Times the oldest read in progress for a follower. `oldest` is `Survey::oldest_catch_up_read`.
     pub(crate) fn note_catch_up_read(&mut self, now: Time, oldest: Option<u64>) {
         if std::mem::replace(&mut self.catch_up_read, oldest) != oldest {
             self.end(now, DiskWork::CatchUp);
@@ -165,7 +166,8 @@ impl Condition {
         }
     }
 
-    /// `committed` is `None` unless a leader has later entries to commit.
+    /// Times how long the commit index has been stuck. `committed` is `None` unless there is a leader and
+    /// later entries are uncommitted.
     pub(super) fn note_commit_wait(&mut self, now: Time, committed: Option<u64>) {
         if self.commit_wait.map(|(index, _)| index) != committed {
             self.commit_wait = committed.map(|index| (index, now));
@@ -176,7 +178,7 @@ impl Condition {
         self.leader_wait.tick(now, &self.timing, has_leader, committed);
     }
 
-    /// Call once per Raft tick.
+    /// Updates the time that forwarded writes have waited. Call it once per Raft tick.
     pub(crate) fn note_forwards(&mut self, now: Time, is_waiting: bool, progress: ForwardProgress) {
         self.forward_wait.tick(now, &self.timing, is_waiting, progress);
     }

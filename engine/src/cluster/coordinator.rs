@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 
 /// The `Report::probed_at` of an unsolicited report.
 const UNSOLICITED: Time = Time::ZERO;
-/// A member that has ignored this many probes, but responds to Raft, runs an earlier release.
+/// The number of ignored probes after which a member that responds to Raft is assumed to run an earlier
+/// release.
 const IGNORED_PROBES_MAX: u32 = 20;
 
 /// An action that the engine must carry out before it calls the coordinator again.
@@ -30,9 +31,9 @@ pub(crate) enum Action {
     Reject(MemberId, &'static str),
     /// Whether to campaign later than the others.
     SetCampaignDelayed(bool),
-    /// Some member needs the entries after this index.
+    /// Retain the log entries after this index, because some member needs them.
     RetainAfter(u64),
-    /// The witness completes quorums in place of these members.
+    /// Mark these members as slow, so that the witness takes their place in quorums.
     SetSlow(BTreeSet<MemberId>),
     HandOver(Handover),
     /// Resend a transfer request. Writes are blocked during a transfer, and the fault that caused it may also
@@ -86,7 +87,7 @@ impl Coordinator {
         (self.measures_links_until, self.leader_probe) = (Time::ZERO, Probe::default());
     }
 
-    /// Call before Raft's tick.
+    /// Runs the periodic health checks, if a tick is due. Call it before Raft's tick.
     pub(crate) fn tick(&mut self, now: Time, raft: &Driver) {
         if now < raft.next_tick_at() {
             return;
@@ -95,7 +96,7 @@ impl Coordinator {
         if late_ms >= self.timing.stall_ms {
             self.peers.listening_since = now;
         }
-        // Raft may depose this leader before the next check.
+        // Consider a handover immediately, because Raft may depose this leader before the next check.
         if raft.is_leader() && self.peers.are_all_silent(now) {
             self.consider_handover(now, raft);
             self.peers.listening_since = now;
@@ -152,8 +153,8 @@ impl Coordinator {
         self.consider_handover(now, raft);
     }
 
-    /// Records whether the WAL has room. A leader without room considers a handover immediately, because
-    /// writes would use up the rest of its WAL before the next check.
+    /// Records whether the WAL has disk space. A leader that runs out considers a handover immediately,
+    /// because writes would use up the rest of its WAL before the next check.
     pub(crate) fn on_log_room(&mut self, now: Time, raft: &Driver, has_room: bool) {
         self.condition.has_log_room = has_room;
         if !has_room {
@@ -172,7 +173,7 @@ impl Coordinator {
         }
     }
 
-    /// The successor of a leader that is stopping or being removed. `None` on a follower.
+    /// The member to transfer leadership to when this leader stops or is removed. `None` on a follower.
     pub(crate) fn successor(&self, now: Time, raft: &Driver) -> Option<MemberId> {
         self.evidence(now, raft).best_successor()
     }
@@ -314,8 +315,8 @@ impl Coordinator {
         alive.filter_map(|(_, peer)| peer.report.as_ref()?.needed_revision).min()
     }
 
-    /// Whether all members have room. Only valid on the leader. A member that is down counts only if it
-    /// raised the alarm, so that no other failed member can keep writes blocked.
+    /// Whether all members are well below their space limits. Only valid on the leader. A member that is down
+    /// is ignored unless it raised the alarm, so that an unrelated failure cannot keep writes blocked.
     pub(crate) fn all_have_room(&self, now: Time, raisers: &BTreeSet<MemberId>) -> bool {
         self.condition.has_ample_room
             && self.peers.with_role(Role::holds_data).all(|(member, peer)| {

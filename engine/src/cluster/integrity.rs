@@ -41,11 +41,13 @@ const SEARCHED_ENTRIES_MAX: u64 = 64;
 /// next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// A second history would overwrite this one. Stays set until an operator recovers the member.
+    /// Whether this member has isolated itself, because a second history would overwrite its log. Stays set
+    /// until an operator recovers the member.
     pub is_isolated: bool,
-    /// A second history exists. Stays set until the alarm is raised in this history.
+    /// Whether the alarm for a second history still has to be raised in this member's history.
     pub is_alarm_due: bool,
-    /// A majority had a different state. Stays set until a majority has the same state as this member.
+    /// Whether this member's state hash differed from a majority's. Stays set until it matches a majority's
+    /// again.
     pub has_diverged: bool,
 }
 
@@ -74,7 +76,7 @@ pub(crate) enum Action {
     /// Forward the alarm to the given leader.
     RequestAlarm(MemberId),
     Exit(Diverged),
-    /// Restart to fetch the state, which sets this member's files aside.
+    /// Restart, move this member's files aside, and fetch the state from a peer.
     FetchState,
 }
 
@@ -84,12 +86,13 @@ pub(crate) struct Integrity {
     isolation: Option<String>,
     /// The member to raise the alarm for, and when to propose it next.
     due_alarm: Option<(MemberId, Time)>,
-    /// A claim revealed a fork that requires the alarm, which may already be raised.
+    /// Whether a peer's history revealed a fork that requires the alarm, which may already be raised.
     has_seen_fork: bool,
-    /// The latest term of a leader that this isolated member has rejected, and the number of its messages.
+    /// The latest leader term that this isolated member has rejected, and the number of messages rejected in
+    /// it.
     rejected: (u64, u64),
-    /// Rate-limits claims: no claim is sent to a member before this time, except in response to one of its
-    /// own.
+    /// The earliest time to send this member's history (a `Claim`) to each peer again. Responses to the
+    /// peer's own claims are not rate-limited.
     claimed: BTreeMap<MemberId, Time>,
     hashes: Hashes,
     pub(crate) actions: Vec<Action>,
@@ -180,7 +183,8 @@ impl Context<'_> {
         })
     }
 
-    /// Whether to compare with this member. A witness has no epoch IDs and no data to compare.
+    /// Whether to compare histories and hashes with `member`. A witness has no epoch IDs and no data to
+    /// compare.
     fn compares_with(&self, member: MemberId) -> bool {
         !member.is_witness() && !self.config.member.is_witness()
     }
@@ -281,8 +285,9 @@ impl Integrity {
         }
         let Some(reason) = self.isolation.clone().filter(|_| is_from_leader(message)) else { return Ok(()) };
         // This member cannot see whether the alarm was applied, so it requests it with exponential backoff.
-        // Unlike a claim, this also works for a witness, with an earlier release, and after the other history
-        // is gone. An unused restore has no writes to protect.
+        // Unlike exchanging histories, this also works for a witness, with an earlier release, and after the
+        // other history is gone. A restored state with no later commits needs no alarm, because it has no
+        // writes to protect.
         self.rejected = (message.term, 1).max((self.rejected.0, self.rejected.1 + 1));
         if self.rejected.1.is_power_of_two() && !cx.state.history().ends_with_choice() {
             self.actions.push(Action::RequestAlarm(from));
@@ -325,8 +330,9 @@ impl Integrity {
         if cx.standing(message) == Standing::NeverAdded
             && message.to_incarnation != Some(cx.config.incarnation)
         {
-            // Any sender can produce this message. However, the first member of a cluster that has since
-            // grown bootstraps it again if it starts empty, and the others cannot know its new incarnation.
+            // Any sender could forge this message, so it is normally ignored. The exception is the initial
+            // member of a single-member cluster that has since grown: if it restarts with an empty disk, it
+            // bootstraps the cluster again, and the others cannot know its new incarnation.
             let is_founder = cx.state.members().len() == 1
                 && cx.state.removed().is_empty()
                 && cx.state.history().was_founded();
@@ -345,14 +351,15 @@ impl Integrity {
         None
     }
 
-    /// Sends a claim to a removed witness. The witness cannot raise an alarm, but its side needs its vote to
-    /// do so. It must not exit if a recovery lacks its entries.
+    /// Sends this member's history to a removed witness, so that the witness does not exit if a recovery
+    /// lacks its entries. It cannot raise an alarm itself, but the members that share its history need its
+    /// vote to do so.
     pub(crate) fn on_removed_witness(&mut self, cx: Context<'_>, message: &PeerMessage) {
         self.actions.push(cx.response(message, true));
     }
 
-    /// Handles a peer's claim. The claim only has to carry this member's incarnation, which is known only to
-    /// the recipients of its messages.
+    /// Compares a peer's history with this member's, and acts on any fork. The only check on the sender is
+    /// that the message carries this member's incarnation, which only the recipients of its messages know.
     pub(crate) fn on_claim(
         &mut self,
         cx: Context<'_>,
@@ -365,8 +372,8 @@ impl Integrity {
             return;
         }
         if cx.config.member.is_witness() {
-            // A witness's terms could match by coincidence, and it does not record which of its entries are
-            // committed.
+            // A witness only checks whether a recovery skipped its last index. Its terms could match by
+            // coincidence, and it does not record which of its entries are committed.
             self.has_seen_fork |= theirs.history.has_skipped(cx.raft.last_index());
             return;
         }

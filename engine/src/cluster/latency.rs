@@ -8,7 +8,7 @@ const SAMPLES: usize = 8;
 pub(super) struct Latency {
     /// When the operation in progress began.
     since: Option<Time>,
-    /// Newest first.
+    /// The most recent latencies, newest first.
     recent_ms: [u64; SAMPLES],
 }
 

@@ -4,18 +4,18 @@
 use crate::time::Time;
 
 /// A link is bad with this many late probes among the last 16, or this many separate incidents among all 64.
-/// TCP hides much packet loss, so a lossy link is often on time.
+/// The threshold is low because TCP hides much packet loss, so probes on a lossy link are often on time.
 const BAD_LINK_LATE_PROBES: u32 = 4;
 const GOOD_LINK_SAMPLES_MIN: u32 = 8;
-/// Lower than the number of checks that a slow WAL must persist for, so that a dead link is detected before
-/// the resulting handover.
+/// The number of consecutive missed probes after which a link is dead. It is lower than the number of checks
+/// that a slow WAL must persist for, so that a dead link is detected before the resulting handover.
 const DEAD_LINK_MISSED_PROBES: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
     /// The send time of the probe that the next check scores, and whether it got a response.
     probe: Option<(Time, bool)>,
-    /// One bit per probe.
+    /// One bit per probe, set if the probe was late. The lowest bit is the newest.
     late: u64,
     samples: u32,
     /// The number of probes since the last response, however late that was.
@@ -53,14 +53,14 @@ impl Link {
         incidents.max((self.late as u16).count_ones())
     }
 
-    /// Whether a recent probe was late. It examines fewer samples than `is_good` needs, so an outage has aged
-    /// out by the time the returning member has measured its links.
+    /// Whether a recent probe was late. This examines fewer samples than `is_good` needs, so that a past
+    /// outage no longer counts by the time the reconnected member has measured its links.
     pub(super) fn was_recently_late(self) -> bool {
         self.late.trailing_zeros() < GOOD_LINK_SAMPLES_MIN - 2
     }
 
-    /// Whether the link is bad. It must also be suspect, because other links are rarely probed and their old
-    /// incidents would count for too long.
+    /// Whether the link is bad. One of the last 32 probes must have been late, because healthy links are
+    /// rarely probed and their old incidents would otherwise count for too long.
     pub(super) fn is_bad(self) -> bool {
         self.is_suspect() && self.faults() >= BAD_LINK_LATE_PROBES
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// A peer's state. Everything except `role` and `heard_at` is reset when the leader changes.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// `None` for a member whose addition is not applied here yet.
+    /// The peer's role, or `None` if this member has not applied its addition yet.
     role: Option<Role>,
     heard_at: Option<Time>,
     pub(super) protocol: Protocol,
@@ -53,8 +53,8 @@ pub(crate) struct Peers {
     timing: Timing,
     all: BTreeMap<MemberId, Peer>,
     leader_changed_at: Time,
-    /// Silence before this time is ignored, because it may be due to a pause of this process or has already
-    /// been handled.
+    /// The earliest time from which `are_all_silent` measures silence. Earlier silence may be due to a pause
+    /// of this process, or has already been handled.
     pub(super) listening_since: Time,
 }
 
@@ -129,8 +129,8 @@ impl Peers {
         self.count_voters(|_| true).div_ceil(2) + 1
     }
 
-    /// Whether this boot of the member is known to run release 0.1.1 or later. Its reported protocol could
-    /// predate a downgrade.
+    /// Whether this boot of the member is known to run release 0.1.1 or later. The reported protocol is not
+    /// sufficient, because it could predate a downgrade.
     pub(crate) fn has_reported_boot(&self, member: MemberId, boot: u32) -> bool {
         self.get(member).and_then(|peer| peer.report.as_ref()).is_some_and(|report| report.boot == Some(boot))
     }

@@ -33,13 +33,13 @@ pub struct Remains {
     pub base_index: Option<u64>,
 }
 
-/// How the member gets a state.
+/// A repair plan: where to fetch a state from, and how new it must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan<'a> {
-    /// The member to fetch it from.
+    /// The member to fetch the state from.
     pub source: &'a Member,
-    /// The lowest index of a state that the log continues from. With `None`, the state must include a
-    /// confirmed leader's whole log.
+    /// The lowest acceptable index of the fetched state, such that the local log continues from it. If
+    /// `None`, the state must include a confirmed leader's whole log.
     pub index_min: Option<u64>,
     hard_state: HardState,
 }
@@ -66,7 +66,7 @@ pub fn newest(reports: &[Report]) -> Option<&Report> {
 /// Plans a repair. `repairing` lists the peers that respond, but cannot start either.
 ///
 /// # Errors
-/// The reports do not suffice yet.
+/// The reports received so far are not sufficient to plan a safe repair.
 pub fn plan<'a>(
     me: MemberId,
     remains: Remains,
@@ -120,7 +120,8 @@ mod tests {
         HardState { term, vote: MemberId(vote), commit }
     }
 
-    /// Member 2 leads, member 3 has applied the most, and member 4 is a learner.
+    /// Builds reports in which member 2 is the leader, member 3 has the highest applied index, and member 4
+    /// is a learner.
     fn reports(terms: &[(u64, u64)]) -> Vec<Report> {
         let members = [1, 2, 3, 4].map(|id| Member::new(MemberId(id), Vec::new(), id == 4));
         let report = |&(id, term): &(u64, u64)| {

@@ -3,7 +3,7 @@
 
 use crate::ids::MemberId;
 
-/// The cause and the remedy.
+/// The reason for rejecting a membership change. Its message includes any remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "each has its message")]
 #[non_exhaustive]

@@ -5,18 +5,19 @@ use crate::ids::MemberId;
 use crate::membership::Member;
 use crate::replacement::Replacements;
 
-/// The response to an applicant, which depends on the member that is registered at its URLs.
+/// The response to a member that requests an ID. It depends on which member is registered at the requester's
+/// peer URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement<'a> {
     /// No member is registered at these URLs, so a removed member cannot rejoin.
     Unregistered,
-    /// The registered member's predecessor has yet to be removed.
+    /// The registered member replaces an old member that has not been removed yet.
     Premature,
-    /// The applicant takes the registered member's ID.
+    /// The requester takes the registered member's ID.
     Grant(&'a Member),
-    /// The response identifies the member to replace, and the applicant retries.
+    /// The response identifies the member to replace, and the requester retries with that ID.
     Name(&'a Member),
-    /// The registered member's replacement begins, if the applicant responds at its URLs.
+    /// Begin replacing the registered member, provided that the requester responds at its URLs.
     Replace(&'a Member),
 }
 
@@ -25,16 +26,16 @@ pub fn registered_at<'a>(cluster: Replacements<'a>, peer_urls: &[String]) -> Opt
     cluster.members.values().find(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
 }
 
-/// Decides the response. `cluster` must be current. `named` is the member in the last response to this
-/// process of the applicant.
+/// Decides the response. `cluster` must be up to date. `named` is the member ID that the requesting process
+/// received in its previous response.
 pub fn decide<'a>(cluster: Replacements<'a>, peer_urls: &[String], named: MemberId) -> Placement<'a> {
     let Some(found) = registered_at(cluster, peer_urls) else { return Placement::Unregistered };
     let predecessor = cluster.of_new(found.id).map(|replacement| replacement.old);
     if predecessor.is_some_and(|old| cluster.members.contains_key(&old)) {
         return Placement::Premature;
     }
-    // An earlier process may have used the new ID, unless this process saw the old member, which is removed
-    // before the new one can start.
+    // An earlier process may already have used the new ID. That is ruled out if this process was given the
+    // old member's ID, because the old member is removed before the new one can start.
     let is_unused = predecessor.is_none_or(|old| old == named);
     if found.incarnation.is_none() && is_unused {
         Placement::Grant(found)

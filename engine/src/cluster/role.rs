@@ -6,7 +6,7 @@ use crate::membership::Member;
 pub(crate) enum Role {
     Voter,
     Learner,
-    /// A witness is also added as a learner first.
+    /// A member that stores no data. Like any member, it does not vote until it is promoted from a learner.
     Witness {
         is_promoted: bool,
     },

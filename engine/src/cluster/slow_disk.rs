@@ -6,19 +6,21 @@
 use super::timing::{DEGRADED_WAL_MS, FASTER_DISK_FACTOR, Timing};
 use crate::time::Time;
 
-/// Several samples are needed, because a single slow sync stays in a member's reports until its next sync.
+/// The number of samples needed to classify a disk as slow. One is not enough, because a single slow sync
+/// stays in a member's reports until its next sync.
 const SAMPLES_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
-    /// Consecutive slow reports, with writes between them.
+    /// The number of consecutive slow reports that had writes between them.
     samples: u32,
     /// The time and the commit index of the last sample.
     last: (Time, u64),
 }
 
 impl SlowDisk {
-    /// `others_ms` is the higher WAL latency of the leader and the witness.
+    /// Records a member's reported WAL latency. `others_ms` is the higher WAL latency of the leader and the
+    /// witness.
     pub(super) fn note(&mut self, now: Time, timing: &Timing, committed: u64, wal_ms: u64, others_ms: u64) {
         // Use hysteresis: on a busy host, the others' latency varies so much that a single threshold would
         // make degraded mode flap.

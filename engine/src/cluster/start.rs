@@ -2,8 +2,8 @@
 //!
 //! | The directory | Decision |
 //! | --- | --- |
-//! | is empty | bootstrap the cluster, join it, apply for a new ID, wait or refuse |
-//! | belongs to a removed member | set it aside and apply for a new ID, wait or refuse |
+//! | is empty | bootstrap the cluster, join it, request a new ID, wait or refuse |
+//! | belongs to a removed member | set it aside and request a new ID, wait or refuse |
 //! | has a member's files | resume, repair, or keep them and serve nothing |
 //! | belongs to another machine's member | refuse |
 //!
@@ -53,8 +53,9 @@ pub enum Directory<'a> {
 /// A problem with a directory whose files are readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// The peers have compacted a value that is corrupt here, or their snapshot does not fit in memory
-    /// alongside this member's index. A start that ignores this defect detects it again.
+    /// The member needs a newer state from a peer. Either the peers have compacted a value that is corrupt
+    /// here, or their snapshot does not fit in memory alongside this member's index. If a start ignores this
+    /// defect, it is detected again.
     NeedsState,
     /// I28: the WAL lacks entries that this member acknowledged. The loss may not be detectable again.
     LostEntries,
@@ -121,7 +122,7 @@ pub enum Refusal {
     HasStarted(MemberId),
     /// The directory is empty, and no responding peer lists this member.
     Unlisted,
-    /// The cluster has removed this member, and has no successor at its peer URLs.
+    /// The cluster has removed this member, and no replacement is registered at its peer URLs.
     Removed(MemberId),
     /// The directory has `Defect::Duplicate`.
     Duplicate,
@@ -149,7 +150,7 @@ pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option
 }
 
 fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
-    // An operator who chooses this member as the survivor accepts its data loss.
+    // An operator who passes `--force-new-cluster` accepts this member's data loss.
     match (defect.filter(|_| !flags.is_survivor), is_corrupt) {
         (Some(Defect::Duplicate), _) => Start::Refuse(Refusal::Duplicate),
         (Some(Defect::Conflict), _) => Start::Isolate,
@@ -178,7 +179,8 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
     if clusters(peers).any(|cluster| must_join(flags, (first.id, me), cluster)) {
         return join(flags, peers);
     }
-    // An initial member that the cluster has removed never responds.
+    // Even a strict bootstrap tolerates one unreachable peer per removed initial member, because those never
+    // respond.
     let removed = |cluster: &InitialCluster| {
         first.members.keys().filter(|id| !cluster.members.contains_key(id)).count()
     };
@@ -189,22 +191,23 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
         Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id => Some(cluster),
         _ => None,
     });
-    // A quorum has recorded whether this member has started, so an applicant need not wait for a peer that
-    // may never return.
+    // A quorum has recorded whether this member has started, so request an ID instead of waiting for a peer
+    // that may never return.
     let has_quorum = clusters(peers).any(|cluster| 2 * clusters(peers).count() > cluster.members.len());
     if flags.rejoins && has_quorum && !is_complete && !is_pending(peers) {
         return Some(Start::Apply);
     }
     // A restored cluster's log does not start from an empty state, so members must fetch the leader's state.
     let Some(cluster) = with_data else { return is_complete.then(|| Start::Found(first.clone(), me)) };
-    // The peers that have already joined a restored member cannot respond before it has a quorum.
+    // If no member has started yet, do not wait for all peers: those that have already joined the restored
+    // member cannot respond until it has a quorum.
     let is_new = !clusters(peers).any(|cluster| cluster.members.values().any(Member::has_started));
     (is_complete || is_new).then(|| Start::Join(cluster.clone(), me))
 }
 
 fn must_join(flags: &Flags, (derived, me): (ClusterId, MemberId), cluster: &InitialCluster) -> bool {
     if cluster.id == derived {
-        // The old flags are being used for a replacement.
+        // If the cluster no longer lists this ID, a replacement is starting with the old member's flags.
         return !cluster.members.contains_key(&me);
     }
     // A restored cluster's ID differs from the one derived from the flags, and it may have added or replaced
@@ -232,8 +235,9 @@ fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     }
 }
 
-/// Only a quorum can grant a slot, but a restored cluster has no quorum until this member takes its reserved
-/// slot.
+/// Decides how an empty member starts with `--auto-rejoin`. It normally requests an ID, which needs a quorum.
+/// A newly restored cluster has no quorum yet, so there it joins directly with the ID that is registered at
+/// its URLs.
 fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     let reserved = peers.iter().find_map(|peer| match peer {
         Peer::Runs { cluster, has_data: true, .. } => Some((cluster, member_at(cluster, &flags.peer_urls)?)),
@@ -247,8 +251,9 @@ fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     }
 }
 
-/// A lagging peer may list a predecessor as the successor. This is harmless, because only a quorum grants a
-/// slot.
+/// Decides whether a removed member requests a new ID, which it does if a peer lists another member at its
+/// URLs. A lagging peer may list an earlier member there. This is harmless, because only a quorum grants an
+/// ID.
 fn return_after_removal(flags: &Flags, me: MemberId, peers: &[Peer]) -> Option<Start> {
     let refusal = Start::Refuse(Refusal::Removed(me));
     if !flags.rejoins || flags.is_survivor || peers.is_empty() {
@@ -258,7 +263,8 @@ fn return_after_removal(flags: &Flags, me: MemberId, peers: &[Peer]) -> Option<S
     if places().flatten().any(|place| place.id != me) {
         return Some(Start::Apply);
     }
-    // Neither an unreachable peer nor one that still lists this member proves that there is no successor.
+    // Refuse only once a peer lists no member at these URLs. An unreachable peer, or one that still lists
+    // this member, does not rule out a replacement.
     (places().any(|place| place.is_none()) && !is_pending(peers)).then_some(refusal)
 }
 

@@ -1,21 +1,21 @@
 //! Decides when a leader hands over leadership, and to which member.
 //!
-//! | Cause | The successor | Urgent | Effect on the leader |
+//! | Cause | The new leader | Urgent | Effect on the leader |
 //! | --- | --- | --- | --- |
 //! | no incoming messages | is in a quorum of others that was alive until then | yes | Raft deposes it |
-//! | a stalled WAL | is in a quorum of others that has the write, and is much faster | if it lasts | rest |
-//! | other stalled work | is much faster | if it persists and blocks other work | rest |
-//! | damage, a full disk | has neither that fault nor a worse one | yes | rest |
-//! | a slow WAL | is in a quorum of others that is much faster | no | rest |
-//! | bad links | has good links to a quorum | no | rest |
+//! | a stalled WAL | is much faster, in a quorum of others that has the write | if it lasts | cooldown |
+//! | other stalled work | is much faster | if it persists and blocks other work | cooldown |
+//! | corruption, a full disk | has neither that fault nor a worse one | yes | cooldown |
+//! | a slow WAL | is in a quorum of others that is much faster | no | cooldown |
+//! | bad links | has good links to a quorum | no | cooldown |
 //! | priority | has a higher one, and was equally healthy for a waiting period | no | the period doubles |
 //! | the leader stops or is removed | is any voter with data | yes | the leader exits |
 //!
 //! Faults are always judged relative to other members, so a fault that all of them share causes no election.
-//! Unless the cause is urgent, the successor must have no fault at all, and reach every member that the
-//! leader reaches. The *rest* is a cooldown after a handover: it counts as a fault, and also delays the
-//! member's campaigns. The rest doubles when the member has to hand over again, which bounds the number of
-//! elections if the cause is load that follows the leader.
+//! Unless the cause is urgent, the new leader must have no fault at all, and reach every member that the old
+//! one reaches. The cooldown after a handover counts as a fault, and also delays the member's campaigns. It
+//! doubles when the member has to hand over again, which bounds the number of elections if the cause is load
+//! that follows the leader.
 
 use super::condition::{Condition, DiskWork};
 use super::peers::{Peer, Peers};
@@ -28,7 +28,7 @@ use crate::time::Time;
 
 /// The fsyncs in a checkpoint: a value file, an index run, its parity, a manifest and their two directories.
 const CHECKPOINT_SYNCS: u64 = 6;
-/// A handover within this many rest periods after the last one doubles the rest period.
+/// A handover within this many cooldown periods after the last cooldown doubles the period.
 const RELAPSE_COOLDOWNS: u64 = 4;
 /// How many times the waiting period for a preferred member can double. The backoff bounds the elections that
 /// a crash-looping member causes.
@@ -44,7 +44,7 @@ pub enum HandoverCause {
     HearsNobody,
     /// An operation is overdue.
     Stalled(DiskWork),
-    /// There is no room for the WAL or a checkpoint.
+    /// There is no disk space for the WAL or a checkpoint.
     DiskFull,
     /// Some values cannot be read.
     Damaged,
@@ -91,7 +91,7 @@ impl HandoverCause {
 /// A handover that has begun, reported for logging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// The successor.
+    /// The member that takes over leadership.
     pub to: MemberId,
     /// The reason.
     pub cause: HandoverCause,
@@ -107,7 +107,7 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// The successor of a leader that must step down regardless.
+    /// The best member to take over from a leader that must step down in any case.
     pub(super) fn best_successor(&self) -> Option<MemberId> {
         self.best_of(self.voters())
     }
@@ -120,7 +120,8 @@ impl Evidence<'_> {
         self.followers.iter().filter_map(|follower| Some((follower, self.peers.get(follower.id)?)))
     }
 
-    /// One flag per fault, worst first, which is true if the peer does not have that fault.
+    /// Ranks a peer by its faults. There is one flag per fault, worst first, and true means that the fault is
+    /// absent.
     fn fitness(&self, peer: &Peer) -> [bool; 5] {
         peer.report.as_ref().map_or([true; 5], |report| {
             let cuts_off = report.unreachable.iter().any(|member| self.peers.is_reachable(self.now, *member));
@@ -212,13 +213,13 @@ impl Succession {
         timing.stable_ms.saturating_mul(1 << self.priority_doublings)
     }
 
-    /// The successor that has yet to take over, and whether the links to it are lossy.
+    /// The target of an unfinished handover, and whether the links to it are lossy.
     pub(super) fn unfinished(&self) -> Option<(MemberId, bool)> {
         let (Handover { to, cause }, _) = self.attempt?;
         Some((to, cause == HandoverCause::BadLinks && self.bad_links_since.is_some()))
     }
 
-    /// The most urgent handover that has a successor.
+    /// Returns a handover for the most urgent cause that has a suitable target.
     pub(super) fn decide(&self, evidence: &Evidence<'_>) -> Option<Handover> {
         if self.attempt.is_some_and(|(_, at)| evidence.now.ms_since(at) < evidence.timing.patience_ms) {
             return None;
@@ -229,7 +230,8 @@ impl Succession {
 
     fn successor(&self, cause: HandoverCause, evidence: &Evidence<'_>) -> Option<MemberId> {
         let better = || evidence.voters().filter(|voter| self.is_better(cause, *voter, evidence));
-        // Otherwise the successor's election and commits would wait for this member.
+        // For these causes a whole quorum must be healthier, or the new leader's election and commits would
+        // still wait for this member.
         let needs_quorum = matches!(
             cause,
             HandoverCause::HearsNobody | HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal
@@ -272,14 +274,15 @@ impl Succession {
                     report.latency_ms[work as usize] <= own_ms / FASTER_DISK_FACTOR && !beats(work, own_ms)
                 );
                 match work {
-                    // A write that starts a segment takes five syncs on any disk.
+                    // Halve this member's latency, because a write that starts a segment takes five syncs on
+                    // any disk.
                     DiskWork::Wal => follower.is_ahead && beats(work, own_ms / 2),
                     _ => beats(work, own_ms),
                 }
             }
             HandoverCause::Stalled(_) => false,
             HandoverCause::DiskFull => condition.is_full() && !report.is_full && !report.is_stalled,
-            // With another fault, the successor would hand leadership back.
+            // A target with any of these faults would hand leadership back.
             HandoverCause::Damaged => {
                 condition.is_damaged && !(report.is_damaged || report.is_full || report.is_stalled)
             }
@@ -306,7 +309,7 @@ impl Succession {
         probe!("handover_for_slow_wal", cause == HandoverCause::SlowWal);
         probe!("handover_for_bad_links", cause == HandoverCause::BadLinks);
         match cause {
-            // Do not rest: the others may be at fault, in which case this member has the newest log.
+            // Skip the cooldown: the others may be at fault, in which case this member has the newest log.
             HandoverCause::HearsNobody => probe!("handover_for_silence"),
             HandoverCause::Priority => {
                 probe!("handover_for_priority");

@@ -6,12 +6,12 @@ use crate::config::Config;
 /// The minimum interval between checks, and thus the shortest round trip that counts as late. Scheduling
 /// alone causes shorter delays.
 const CHECK_MS_MIN: u64 = 100;
-/// A WAL whose writes take this long is compared with the others.
+/// The WAL write latency at which a member's disk is compared with those of its peers.
 pub(super) const SLOW_WAL_MS: u64 = 50;
 /// Another disk must be this many times as fast to be preferred. Group commit alone can double a write's
 /// latency.
 pub(super) const FASTER_DISK_FACTOR: u64 = 4;
-/// A cluster with a witness does not keep waiting for a data member whose WAL writes take this long.
+/// The minimum WAL write latency at which a cluster with a witness stops waiting for a data member.
 pub(super) const DEGRADED_WAL_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -23,29 +23,31 @@ pub(super) struct Timing {
     /// I27: how long a leader must have received nothing from a member before replacing it. A live member
     /// would have campaigned by then.
     pub(super) silence_ms: u64,
-    /// The shortest silence after which Raft deposes a leader. The followers would then wait for their own
-    /// timeouts.
+    /// The shortest time without messages after which Raft deposes a leader. The followers would then have to
+    /// wait for their own election timeouts.
     pub(super) quorum_check_ms: u64,
     /// Raft ticks between two checks.
     pub(super) check_ticks: u64,
-    /// A check that is delayed by more than this is not used to score the links.
+    /// The longest that a check may be delayed and still be used to score the links.
     pub(super) check_delay_ms_max: u64,
     /// A disk operation that clients wait for counts as stalled after this time, well before they would time
     /// out.
     pub(super) stall_ms: u64,
     /// The election timeout, but at least five checks. The following fields are multiples of it.
     pub(super) window_ms: u64,
-    /// How long a checkpoint may take while nothing waits for it.
+    /// How long a checkpoint may take before it counts as stalled, while no write waits for it.
     pub(super) checkpoint_ms: u64,
-    /// How long a read for a follower may take.
+    /// How long a read for a lagging follower may take before it counts as stalled.
     pub(super) catch_up_ms: u64,
-    /// How long a disk operation may block a member that reports itself ready.
+    /// How long a disk operation may block a member before the member reports itself as not ready.
     pub(super) hung_ms: u64,
     /// How long a follower measures its links after the leader requests it.
     pub(super) measuring_ms: u64,
-    /// How long links must be bad, so that the followers have measured theirs.
+    /// How long the leader's links must be bad before it hands over. This gives the followers time to measure
+    /// theirs.
     pub(super) bad_links_ms: u64,
-    /// A stall of this length is urgent, a report of this age is obsolete, and a failed handover is retried.
+    /// The time after which a stall becomes urgent, a report becomes obsolete, and a failed handover is
+    /// retried.
     pub(super) patience_ms: u64,
     /// The initial cooldown after a handover.
     pub(super) cooldown_ms: u64,
@@ -80,8 +82,8 @@ impl Timing {
         }
     }
 
-    /// The delay before the next snapshot for a member. Each attempt reads the disk, and a corrupt value
-    /// fails them all.
+    /// The delay before resending a snapshot to a member. It grows exponentially, because each attempt reads
+    /// the disk and a corrupt value makes every attempt fail.
     pub(super) fn snapshot_retry_ms(&self, failures: u32) -> u64 {
         let doubled = failures.checked_sub(2).map_or(0, |doublings| CHECK_MS_MIN << doublings.min(32));
         doubled.min(self.stable_ms)

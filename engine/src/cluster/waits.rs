@@ -1,5 +1,5 @@
-//! How long a member has waited for a leader, and for its forwarded writes. Both waits survive interruptions,
-//! because a link that drops large packets works briefly after each reconnect.
+//! Measures how long a member has waited for a leader, and for its forwarded writes. Brief interruptions
+//! reset neither timer, because a link that drops large packets works briefly after each reconnect.
 
 use super::timing::Timing;
 use crate::time::Time;
@@ -43,8 +43,8 @@ pub(super) struct ForwardWait {
 
 impl ForwardWait {
     pub(super) fn tick(&mut self, now: Time, timing: &Timing, is_waiting: bool, progress: ForwardProgress) {
-        // Clients avoid a member that is not ready, so there may be no further write to end the wait. After
-        // this long, the transport has replaced any stuck connection.
+        // Reset an old measurement. Clients avoid a member that is not ready, so there may be no further
+        // write to end the wait, and after this long the transport has replaced any stuck connection.
         let is_obsolete = now.ms_since(self.last_waited_at) >= timing.stable_ms;
         if std::mem::replace(&mut self.progress, progress) != progress || is_obsolete {
             self.waited_ms = 0;
@@ -64,8 +64,8 @@ mod tests {
     use super::*;
     use crate::memory_member::config;
 
-    /// Each character lasts a second: `w` waits, `p` makes progress, and `.` does neither. Marks the seconds
-    /// that end overdue.
+    /// Simulates one second per character: `w` waits, `p` makes progress, and `.` does neither. The result
+    /// marks the seconds at the end of which the wait is overdue.
     fn overdue(seconds: &str, mut tick: impl FnMut(Time, &Timing, bool, u64) -> bool) -> String {
         let (timing, mut now, mut progress) = (Timing::of(&config(1)), Time::ZERO, 0);
         let mark = |second| {

@@ -18,13 +18,13 @@ const LAYOUT_OVERHEAD_BYTES_MAX: usize = 2 << 20;
 const PUT_COST_BYTES: u64 = 256;
 
 impl Engine {
-    /// `require_leader` is etcd's `hasleader` metadata.
+    /// Checks that this member can serve clients. `require_leader` is etcd's `hasleader` metadata.
     pub(super) fn admit_caller(&self, require_leader: bool) -> Result<(), RequestError> {
         if self.is_isolated() {
             return Err(RequestError::Corrupt);
         }
-        // Clients fail over to another member after this error, and this member's state may be confirmed
-        // within seconds.
+        // Return `NoLeader`, which makes clients fail over, because a majority may still confirm this
+        // member's state within seconds.
         if self.integrity.evidence().has_diverged {
             return Err(RequestError::NoLeader);
         }
@@ -32,7 +32,7 @@ impl Engine {
         if is_refused { Err(RequestError::NoLeader) } else { Ok(()) }
     }
 
-    /// Limits the pending requests.
+    /// Fails if too many requests are pending.
     pub(super) fn admit_waiting(&self) -> Result<(), RequestError> {
         let is_full = self.pending.len() >= self.config.pending_requests_max;
         probe!("too_many_requests", is_full);
@@ -52,7 +52,8 @@ impl Engine {
         if self.is_out_of_space() {
             return Err(RequestError::NoSpace);
         }
-        // With a CORRUPT alarm too, apply rejects the command with that error, as in etcd.
+        // If a CORRUPT alarm is also raised, leave it to apply to reject the command with that error, as in
+        // etcd.
         if self.state.has_alarm(AlarmKind::NoSpace) && !self.state.has_alarm(AlarmKind::Corrupt) {
             return Err(RequestError::NoSpace);
         }
@@ -71,8 +72,8 @@ impl Engine {
             || self.cluster.is_quorum_full(&self.raft)
     }
 
-    /// Whether `admit_growth` would fail for a reason that a compaction or a disarm through another member
-    /// may have just removed.
+    /// Whether `admit_growth` would reject the command based on state that may be stale: another member may
+    /// have just committed a compaction or disarmed the alarm.
     pub(super) fn may_be_full(&self, command: &Command) -> bool {
         grows(command)
             && !self.is_out_of_space()

@@ -20,8 +20,8 @@ fn decode(entry: LogEntry) -> Entry {
         // An empty entry is the first entry of an earlier release's leader, or any entry on a witness.
         return Entry { index, term, epoch: None, size_bytes, proposals: Vec::new() };
     }
-    // Every member has the same bytes and panics at the same entry. The cause is a log from a later release,
-    // or disk corruption.
+    // Every member has the same bytes, so a decoding failure panics all of them at the same entry. The cause
+    // is a log from a later release, or disk corruption.
     let proposals = decode_entry(data)
         .unwrap_or_else(|error| panic!("committed entry {index} of term {term} cannot be read: {error}"));
     if let epoch @ Some(_) = EpochId::in_proposals(&proposals).filter(|_| kind == EntryKind::Commands) {
@@ -87,8 +87,8 @@ impl Engine {
     }
 
     fn publish_staged(&mut self, entry: &Entry, mut staged: Staged) {
-        // Flushes and rewrites have continued. No buffer was sealed, because no checkpoint starts during
-        // staging.
+        // Carry over the files that were flushed or rewritten while the entry was staged. No buffer was
+        // sealed, because no checkpoint starts during staging.
         staged.state.copy_files_from(&self.state);
         self.replace_state(staged.state);
         for (proposal, applied) in entry.proposals.iter().zip(staged.applied) {

@@ -1,9 +1,9 @@
 //! Committed entries that have not been applied yet.
 //!
-//! One turn applies about `SLICE_KEYS` changes, so that heartbeats and serializable reads continue during a
-//! large delete. An entry that deletes more, or that may read values from disk, is *staged*: it is applied
-//! over several turns to a private copy of the state, which then replaces the engine's. The engine's state
-//! therefore never reflects a partially applied entry.
+//! One loop iteration applies about `SLICE_KEYS` changes, so that heartbeats and serializable reads continue
+//! during a large delete. An entry that deletes more, or that may read values from disk, is *staged*: it is
+//! applied over several iterations to a private copy of the state, which then replaces the engine's. The
+//! engine's state therefore never reflects a partially applied entry.
 
 use crate::command::{Command, Proposal};
 use crate::history::EpochId;
@@ -14,10 +14,10 @@ use crate::state::{Applied, Progress, State};
 use crate::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A few milliseconds of work.
+/// The number of changes to apply per loop iteration, which takes a few milliseconds.
 const SLICE_KEYS: u64 = 4096;
-/// The slice grows by `SLICE_KEYS` for each multiple of this size in the backlog. Longer turns slow down the
-/// intake of entries, which bounds the backlog.
+/// The slice grows by `SLICE_KEYS` for each multiple of this size in the backlog. Longer iterations slow down
+/// the intake of entries, which bounds the backlog.
 const GROWTH_BYTES: usize = 16 * 1024 * 1024;
 
 /// A committed entry, decoded.
@@ -25,7 +25,7 @@ const GROWTH_BYTES: usize = 16 * 1024 * 1024;
 pub(super) struct Entry {
     pub(super) index: u64,
     pub(super) term: u64,
-    /// Present in a leader's first entry, which has no proposals.
+    /// The epoch ID, if this is a leader's first entry. Such an entry has no proposals.
     pub(super) epoch: Option<EpochId>,
     pub(super) size_bytes: usize,
     pub(super) proposals: Vec<Proposal>,
@@ -35,12 +35,12 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct Staged {
     pub(super) state: State,
-    /// One for each finished command; `None` for a duplicate.
+    /// The result of each finished command; `None` for a duplicate.
     pub(super) applied: Vec<Option<Applied>>,
     suspended: Option<Progress>,
-    /// The next command waits for values.
+    /// Whether the next command is waiting for values to be loaded.
     is_loading: bool,
-    /// The values that it waits for, until the server takes the list.
+    /// The values to load, until the server takes the list.
     missing: Option<Missing>,
 }
 
@@ -51,7 +51,7 @@ impl Staged {
         Staged { state, applied: Vec::new(), suspended: None, is_loading: false, missing: None }
     }
 
-    /// Returns whether the entry is finished.
+    /// Continues applying the entry, and returns whether it is finished.
     fn resume(&mut self, entry: &Entry, keys_left: &mut u64) -> bool {
         while let Some(proposal) = entry.proposals.get(self.applied.len()) {
             if self.suspended.is_none() && !self.has_values(entry) {
@@ -91,13 +91,13 @@ pub(super) struct Backlog {
     staged: Option<Box<Staged>>,
     /// When the next slice may run. It is in the future only in a simulation that gives slices a duration.
     resume_at: Time,
-    /// False until the entries that were recovered from the WAL are applied. No client or peer waits before
-    /// that.
+    /// Whether `slice_keys` is limited. False while the entries recovered from the WAL are applied, because
+    /// no client or peer is waiting yet.
     is_sliced: bool,
     dependencies: Dependencies,
 }
 
-/// The last entries that can change the response to a keepalive.
+/// The indexes of the last entries in the backlog that can change the response to a keepalive.
 #[derive(Debug, Default)]
 struct Dependencies {
     scanned_index: u64,
@@ -142,7 +142,7 @@ impl Backlog {
         }
     }
 
-    /// The number of changes to apply in this turn.
+    /// The number of changes to apply in this loop iteration.
     pub(super) fn slice_keys(&self) -> u64 {
         let factor = 1 + (self.size_bytes / GROWTH_BYTES) as u64;
         if self.is_sliced { factor * tunable!(ApplySliceKeys, SLICE_KEYS) } else { u64::MAX }
@@ -178,7 +178,8 @@ impl Backlog {
         Some((self.entries.pop_front()?, self.staged.take()))
     }
 
-    /// Called after each turn's slice.
+    /// Enables slicing, and records the keepalive dependencies of new entries. Call it after each iteration's
+    /// slice.
     pub(super) fn end_turn(&mut self, state: &State) {
         self.is_sliced = true;
         if self.is_empty() {

@@ -29,8 +29,8 @@ use crate::time::Time;
 /// much as a successful one.
 const RETRY_MS: u64 = 10_000;
 
-/// This much log counts as `--snapshot-count` commands, which could otherwise add up to gigabytes. It is the
-/// size of one WAL segment, the minimum that a snapshot can free.
+/// The log size at which the `--snapshot-count` minimum is waived, because that many commands could add up to
+/// gigabytes. It is the size of one WAL segment, the minimum that a snapshot can free.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// A write buffer that fills slowly is flushed at this size, because only a high write rate needs the memory
@@ -39,7 +39,8 @@ const SLOW_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
 /// A buffer counts as filling slowly if the last checkpoint began this long ago.
 const SLOW_BUFFER_MS: u64 = 20_000;
 
-/// A witness's entries are empty, so it takes a snapshot after this many entries instead.
+/// The number of entries after which a witness takes a snapshot. Its entries are empty, so a size limit would
+/// not work.
 const WITNESS_ENTRIES_MAX: u64 = 4096;
 
 /// Tracks snapshots and the amount of log since the last one.
@@ -185,7 +186,7 @@ impl Engine {
             Some(retry_at) => self.now >= retry_at || has_shrunk,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
         };
-        // A staged entry still appends to a copy of the write buffer.
+        // Wait for a staged entry to finish, because it still appends to a copy of the write buffer.
         if due.in_progress.is_some() || index <= due.written.index || !is_due || self.backlog.is_staging() {
             return;
         }

@@ -40,7 +40,8 @@ impl Engine {
         self.raft.transfer_leader(successor);
     }
 
-    /// Call when a checkpoint has begun or ended, or the write buffers have changed.
+    /// Updates the disk state that the coordinator uses. Call it when a checkpoint has begun or ended, or the
+    /// write buffers have changed.
     pub(super) fn note_disk_pressure(&mut self) {
         self.cluster.condition.has_checkpoint_room = !self.checkpoints.has_failed();
         self.cluster.condition.are_buffers_full = self.are_buffers_full();

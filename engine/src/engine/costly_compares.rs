@@ -16,8 +16,8 @@ use crate::txn::{Evaluation, is_costly, restore_results};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// After a result has been outdated by more than a slice this many times, other commands wait for the next
-/// evaluation.
+/// How many times an evaluation may fall more than a slice behind the state before other commands are blocked
+/// until it finishes.
 const OUTDATED_MAX: u32 = 3;
 
 /// The leader's transactions with costly compares.
@@ -27,7 +27,8 @@ pub(super) struct CostlyCompares {
     waiting: VecDeque<(Waiting, Box<Evaluation>)>,
     /// The transaction whose evaluation is in a `Job::Compare`.
     running: Option<Waiting>,
-    /// Other commands are held for the running transaction or, if there is none, for the first waiting one.
+    /// Whether other commands are blocked for the running transaction or, if there is none, for the first
+    /// waiting one.
     is_holding: bool,
 }
 
@@ -75,7 +76,7 @@ impl CostlyCompares {
 }
 
 impl Engine {
-    /// Returns the command, unless its compares must be evaluated first.
+    /// Queues the command for background evaluation if its compares are too costly. Otherwise returns it.
     pub(super) fn divert_costly(&mut self, queued: Queued) -> Option<Queued> {
         let view = self.state.mvcc.current();
         match queued.command.may_be_costly.then(|| decode(queued.command.bytes.clone())) {
@@ -131,7 +132,8 @@ impl Engine {
             }
             let (costly, view) = (&mut self.costly, self.state.mvcc.current());
             let (Waiting { queued, caller, outdated }, evaluation) = costly.waiting.front_mut()?;
-            // The released interface has no jobs, and no values to load.
+            // Evaluate a resident store inline: it has no values to load, and the released interface has no
+            // jobs.
             while !view.values().is_paged() && !evaluation.is_done() {
                 evaluation.advance();
             }
@@ -140,8 +142,8 @@ impl Engine {
                 if self.state.applied().0 < self.raft.last_index() {
                     return None;
                 }
-                // The result would drop compares that the caller is no longer authorized for. Propose the
-                // original, which apply rejects.
+                // The caller is no longer authorized, and the rewritten transaction might lack the compares
+                // that show this. Propose the original, which apply rejects.
                 if self.state.authorize_txn(caller, evaluation.txn()).is_err() {
                     return Some(queued.command.bytes.clone());
                 }

@@ -12,7 +12,7 @@ use crate::ids::{MemberId, RequestId};
 use crate::request::{Caller, RequestError, Response};
 use crate::time::Time;
 
-/// The leader and term of the last turn.
+/// The leader and term as of the last loop iteration.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     term: u64,
@@ -121,8 +121,8 @@ impl Engine {
         }
     }
 
-    /// Called with the term of each applied entry. A leader starts tracking lease deadlines at the first of
-    /// its own.
+    /// Starts tracking lease deadlines once a leader applies the first entry of its own term. Call it with
+    /// the term of each applied entry.
     pub(super) fn note_committed_term(&mut self, term: u64) {
         if self.raft.is_leader() && term == self.raft.term() && !self.leadership.committed_in_term {
             self.leadership.committed_in_term = true;
@@ -130,7 +130,7 @@ impl Engine {
         }
     }
 
-    /// Begins to transfer leadership to the best successor, if this member is the leader and there is one.
+    /// Begins to transfer leadership to the best candidate, if this member is the leader and there is one.
     pub(super) fn transfer_leadership(&mut self) {
         self.record_commit();
         let until = match self.cluster.successor(self.now, &self.raft) {

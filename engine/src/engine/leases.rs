@@ -20,8 +20,8 @@ fn leases_per_command() -> usize {
     tunable!(CommandLeases, 10_000)
 }
 
-/// The maximum number of expiries in flight in the log. A write waits for those ahead of it, for some tens of
-/// milliseconds.
+/// The maximum number of lease expiries in flight in the log. This limits the delay of a write behind them to
+/// some tens of milliseconds.
 const ENDING_LEASES_MAX: usize = 2048;
 
 /// Keepalives that wait for their lease's TTL checkpoint to be cleared through the log.

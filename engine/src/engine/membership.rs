@@ -48,7 +48,7 @@ enum Verdict {
     /// Defer the change, because this member has not been the leader for long enough to judge its peers'
     /// health.
     Later,
-    /// The change removes this leader.
+    /// The change removes this leader, so transfer leadership to the given member first.
     HandOver(MemberId),
 }
 
@@ -129,12 +129,12 @@ impl Engine {
         if matches!(change, MembershipChange::Promote(learner) if !self.is_ready_to_vote(*learner)) {
             return Verdict::LearnerNotReady;
         }
-        // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove
-        // it.
+        // With a witness, the leader may have the only copy of the newest writes, so it must transfer
+        // leadership before it is removed.
         let is_own_removal = *change == MembershipChange::Remove(self.config.member);
         let needs_successor = is_own_removal && self.cluster.peers.has_witness();
         if !needs_successor && self.state.keeps_quorum(change, *rules).is_err() {
-            // Every member rejects the change at apply.
+            // Propose the change anyway, because every member rejects it at apply.
             return Verdict::Propose;
         }
         if rules.is_strict && !self.stays_healthy(change) {
@@ -158,8 +158,9 @@ impl Engine {
         self.raft.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 
-    /// Whether a quorum of the voters after the change is working; a new member has yet to start. A failed
-    /// member can always be removed. etcd counts the members that it has been connected to for five seconds.
+    /// Whether a quorum of the voters would be healthy after the change. A new member does not count, because
+    /// it has yet to start. A failed member can always be removed. etcd counts the members that it has been
+    /// connected to for five seconds.
     fn stays_healthy(&self, change: &MembershipChange) -> bool {
         let voters = meta_of(&self.state).voters;
         let knows_others = self.started_at.plus_ms(self.config.healthy_after_ms) <= self.now;
@@ -185,7 +186,8 @@ impl Engine {
             Some(_) => Standing::Voter,
         };
         self.raft.member_is(id, standing);
-        // `detcd convert` finds a witness in the newest manifest.
+        // Write a checkpoint for a witness's change, because `detcd convert` looks for witnesses in the
+        // newest manifest.
         self.checkpoints.wanted(u8::from(id.is_witness()));
         self.publish_members();
         self.note_departure();
@@ -242,7 +244,8 @@ impl Engine {
             // The voters may still need this member's vote.
             return;
         }
-        // I35. A leader stops sending to a member that it has removed, so that member asks again.
+        // I35: the removal is unconfirmed unless it comes from the log or the current leader. Ignoring it is
+        // safe: a leader stops sending to a removed member, which then queries its peers again.
         if self.departure.since.is_none() && self.raft.leader_heard() != Some(from) {
             if self.may_have_own_history() {
                 return;
@@ -268,17 +271,18 @@ impl Engine {
         }
     }
 
-    /// Whether a removal may have been committed only in another history.
+    /// Whether this member may be in a different history from the peer that reports its removal.
     fn may_have_own_history(&self) -> bool {
         self.state.members().contains_key(&self.config.member)
             && (self.raft.leader_heard().is_some() || self.integrity.is_disputed())
     }
 
-    /// A removed member exits once another voter knows of the removal, and its clients have had time to get
-    /// their responses.
+    /// Signals this removed member to exit, once another voter knows of the removal and clients have had time
+    /// to get their responses.
     pub(super) fn depart(&mut self) {
         let Some(since) = self.departure.since.filter(|_| !self.departure.is_reported) else { return };
-        // The sender's history may arrive after its report of the removal.
+        // Cancel an unconfirmed removal if a fork was detected since, because the sender's history may arrive
+        // after its notification.
         if self.departure.is_unconfirmed && self.integrity.is_disputed() {
             self.departure = Departure::default();
             self.raft.resume();

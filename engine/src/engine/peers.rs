@@ -23,7 +23,8 @@ impl Engine {
         if let Some((claim, is_reply)) = message.body.as_claim() {
             return self.verify(|integrity, cx| integrity.on_claim(cx, &message, &claim, is_reply));
         }
-        // A lagging member may not have applied the sender's addition yet.
+        // Silently drop probes and reports from unknown senders, because this member may not have applied
+        // their addition yet.
         if message.body.is_health()
             && !self.state.members().contains_key(&from)
             && self.raft.leader_heard() != Some(from)
@@ -36,8 +37,8 @@ impl Engine {
             {
                 return self.reject_peer(from, reason);
             }
-            // Do not respond to a hash: after a restart it precedes the pre-vote, which may show that the
-            // sender must not exit.
+            // Do not respond to a state hash with `Removed`. A restarted member sends its hash before its
+            // pre-vote, and only the pre-vote can reveal a second history, in which case it must not exit.
             let is_answered = !matches!(message.body, PeerBody::Removed | PeerBody::StateHash { .. });
             if self.state.removed().contains(&from) && is_answered {
                 if from.is_witness() && !self.is_witness() {
@@ -106,8 +107,8 @@ impl Engine {
             if message.index <= self.raft.last_index() {
                 return self.reject_peer(from, too_new.to_string());
             }
-            // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot
-            // that way.
+            // Drop the unreadable entries, and let Raft reject the append as beyond the end of the log. That
+            // rejection is how a member that joins during a downgrade gets its snapshot.
             message.entries.clear();
         }
         if from.is_witness() {
@@ -116,15 +117,16 @@ impl Engine {
         if let Err(refused) = self.raft.step(from, message) {
             probe!("message_refused");
             match refused {
-                // I28. The leader may fail right after this message, and no other member has evidence of the
-                // loss.
+                // I28: stop participating immediately. The leader may fail right after this message, and no
+                // other member has evidence of the loss.
                 StepRefused::LogLost { from: leader, commit: acknowledged, last_index } => {
                     self.raft.quarantine();
                     // The entries may also be missing because the leader has another history.
                     self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
                     self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
                 }
-                // The follower may run a release that does not detect a second history.
+                // Raise the alarm here, because the follower may run a release that does not detect a second
+                // history.
                 StepRefused::AckBeyondLog { .. } if self.leadership.committed_in_term => {
                     self.verify(|integrity, cx| integrity.raise_alarm(cx, from));
                 }

@@ -36,7 +36,8 @@ pub(super) struct PendingRequest {
 /// The event that a request is waiting for.
 #[derive(Debug)]
 pub(super) enum WaitsFor {
-    /// Its command being applied locally. The command is kept so that it can be resent after a leader change.
+    /// The local apply of the request's command. The command is kept so that it can be resent after a leader
+    /// change.
     Command {
         /// The command's number.
         number: u64,
@@ -54,12 +55,12 @@ pub(super) enum WaitsFor {
     Lease {
         /// The client's identity.
         caller: Caller,
-        /// Kept so that it can be resent after a leader change.
+        /// The request, kept so that it can be resent after a leader change.
         request: LeaseRequest,
         /// When the request was last sent.
         sent_at: Time,
     },
-    /// Memory for the stored values that its command reads. The command has no number yet.
+    /// Memory for the stored values that the request's command reads. The command has no number yet.
     Memory,
     /// A compaction's physical work.
     Compaction,
@@ -192,7 +193,8 @@ impl Pending {
         self.next_to_expire().map(|oldest| oldest.until)
     }
 
-    /// An applied compaction has no timeout, as in etcd: its duration depends on the size of the state.
+    /// The oldest request that can time out. As in etcd, an applied compaction has no timeout, because its
+    /// duration depends on the size of the state.
     fn next_to_expire(&self) -> Option<&PendingRequest> {
         self.by_counter.values().find(|waiting| !matches!(waiting.waits_for, WaitsFor::Compaction))
     }

@@ -1,9 +1,9 @@
 //! `--compact-on-pressure`: compacts the oldest history before it fills the quota, the memory budget or the
 //! disk.
 //!
-//! Each limit leaves some *room* for history in addition to the live keys, and the thresholds are percentages
-//! of that room. They therefore work the same for any size of the live keys. Every member acts on its own
-//! limits, and history alone never raises NOSPACE on it.
+//! Each limit leaves some headroom for history in addition to the live keys, and the thresholds are
+//! percentages of that headroom. They therefore work the same for any size of the live keys. Every member
+//! acts on its own limits, and history alone never raises NOSPACE on it.
 
 use super::Engine;
 use crate::command::Command;
@@ -43,7 +43,8 @@ pub(super) struct Space {
     pub(super) compacts_on_pressure: bool,
     /// `Survey::disk_bytes`.
     pub(super) disk_bytes: Option<u64>,
-    /// The last compaction that this member has proposed, and when it counts as lost.
+    /// The revision of the last compaction that this member proposed, and the time at which that proposal is
+    /// presumed lost.
     proposed: (i64, Time),
     pub(super) output: Option<Pressure>,
 }
@@ -54,7 +55,8 @@ impl Engine {
         if self.can_compact() { self.state.mvcc.revision() } else { self.state.mvcc.compacted_revision() }
     }
 
-    /// Apply rejects a compaction during a cutover, and under a CORRUPT alarm.
+    /// Whether compaction on pressure is enabled and possible. Apply rejects a compaction during a cutover,
+    /// and under a CORRUPT alarm.
     fn can_compact(&self) -> bool {
         self.space.compacts_on_pressure
             && self.state.gate.is_open()
@@ -84,7 +86,8 @@ impl Engine {
         if !self.exceeds(room, compacted, HIGH_PERCENT + delay) {
             return None;
         }
-        // An event's previous value is in the revision before it.
+        // Keep one revision before the oldest that a watcher needs, because it holds the event's previous
+        // value.
         let needed = self
             .watches
             .oldest_unsent_revision()
@@ -106,8 +109,8 @@ impl Engine {
         Some(Pressure { revision, limit, overtakes_watcher: revision - 1 > spared })
     }
 
-    /// The room under a limit. `None` if usage is far below the limit, or if the live keys alone exceed it,
-    /// so that a mistyped limit does not discard history needlessly.
+    /// The headroom under a limit. `None` if usage is far below the limit, or if the live keys alone exceed
+    /// it, so that a mistyped limit does not discard history needlessly.
     fn room(&self, limit: Limit) -> Option<Headroom> {
         let (kept_bytes, is_paged) = (self.state.mvcc.state_bytes(), self.state.values().is_paged());
         let disk_bytes = if self.cluster.condition.is_full() { Some(0) } else { self.space.disk_bytes };
@@ -143,7 +146,7 @@ impl Engine {
         u128::from(history_bytes) * 100 > u128::from(room.history_bytes_max) * u128::from(percent)
     }
 
-    /// The oldest revision at which a compaction leaves at most this percentage.
+    /// The oldest compaction revision that reduces the history to at most `percent` of the headroom.
     fn first_within(&self, room: Headroom, percent: u64) -> i64 {
         let (mut too_old, mut enough) = (self.state.mvcc.compacted_revision(), self.state.mvcc.revision());
         while enough - too_old > 1 {

@@ -46,7 +46,8 @@ pub(super) struct Proposals {
     pub(super) last_number: u64,
     /// The boot to use in command IDs, if it is higher than this member's own boot count.
     adopted_boot: u32,
-    /// The applied index at which Raft rejected the last proposal. Applying entries makes room for more.
+    /// The applied index at which Raft rejected the last proposal. Applying more entries frees capacity for a
+    /// retry.
     rejected_at: Option<u64>,
     /// The next membership change was evaluated, and is waiting for a timer or an acknowledgement.
     pub(super) is_change_deferred: bool,
@@ -146,8 +147,8 @@ impl Proposals {
 }
 
 impl Engine {
-    /// Proposes or forwards a client's command. A NOSPACE error must be linearizable like any other result,
-    /// so it requires a current state.
+    /// Proposes or forwards a client's command. If it might fail with NOSPACE, it first waits for a read
+    /// index, because that error must be linearizable like any other result.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
         // The only member of a cluster has applied everything that was acknowledged.
         let is_current = self.state.members().len() == 1 && self.state.applied().0 == self.raft.committed();
@@ -205,7 +206,8 @@ impl Engine {
         let (boot, number) = self.state.window.latest(self.config.member);
         if (boot, number) > (self.own_id(0).boot, self.proposals.last_number) {
             self.proposals.adopted_boot = boot;
-            // No real number gets this high, but a peer's command must not cause an overflow.
+            // Clamp the number to prevent an overflow. Only a malformed command from a peer can have one this
+            // high.
             let used = number.min(u64::MAX / 2).max(self.proposals.last_number);
             self.proposals.last_number = used + self.random.below(1 << 40);
         }
@@ -257,15 +259,16 @@ impl Engine {
         }
     }
 
-    /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade
-    /// among them changes `entry_format`. Any leader waits for a WAL, apply or flush that has fallen behind.
+    /// Whether the leader must delay new proposals. A new leader first applies the entries that it knows to
+    /// be committed, because a downgrade among them changes `entry_format`. Any leader waits for a WAL, apply
+    /// or flush that has fallen behind.
     fn is_catching_up(&self) -> bool {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
             || self.raft.is_backlogged()
             || self.are_buffers_full() && self.checkpoints.is_in_progress()
     }
 
-    /// Whether commands were queued after this turn's forward.
+    /// Whether more commands were queued since this iteration forwarded its commands.
     pub(super) fn should_forward_more(&self) -> bool {
         self.proposals.len() > 0 && !self.raft.is_leader() && self.raft.leader().is_some()
     }

@@ -31,7 +31,7 @@ pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) ->
     Ok(Response::Downgrade(state.cluster_version()))
 }
 
-/// For the requests that `auth::is_served_locally` selects.
+/// Serves an auth request for which `auth::is_served_locally` is true.
 pub(super) fn serve_auth(state: &State, caller: &Caller, request: &AuthRequest) -> QueryResult {
     let answer = match request {
         AuthRequest::PasswordOf(name) => state.auth().password_of(name).map(AuthResponse::Password),

@@ -8,7 +8,8 @@ use crate::state::grows;
 use crate::storage::index_bytes_at;
 use crate::time::Time;
 
-/// A member has *clear room* below this percentage of its limits. The margin keeps the alarm from flapping.
+/// NOSPACE is disarmed only once every member is below this percentage of its limits. The margin keeps the
+/// alarm from flapping.
 const CLEAR_PERCENT: u64 = 85;
 const CLEAR_MS: u64 = 60_000;
 
@@ -20,7 +21,7 @@ pub(super) struct Quota {
     /// The cost of the write for which this member last raised the alarm. Its client is likely to retry it.
     pub(super) rejected_bytes: u64,
     measure_at: Time,
-    /// Since when this leader has seen clear room on every member.
+    /// Since when this leader has seen every member below `CLEAR_PERCENT` of its limits.
     clear_since: Option<Time>,
 }
 
@@ -29,8 +30,8 @@ pub(super) fn no_space(member: MemberId) -> Alarm {
 }
 
 impl Engine {
-    /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota
-    /// may be larger.
+    /// Checks whether an applied command has exceeded this member's quota. Writes through other members
+    /// bypass `admit_growth`, and their quota may be larger.
     pub(super) fn note_growth(&mut self, proposal: &Proposal, is_ok: bool) {
         if !self.is_over_quota(0) || self.state.has_alarm(AlarmKind::NoSpace) {
             self.quota.needs_alarm = false;
@@ -41,7 +42,7 @@ impl Engine {
 
     pub(super) fn is_over_quota(&self, added_bytes: u64) -> bool {
         let is_over = |bytes: u64| bytes + added_bytes > self.config.quota_bytes;
-        // The first comparison is implied by the second. It saves tree lookups for every write.
+        // The first comparison is a fast path that avoids tree lookups on every write. The second implies it.
         (is_over(self.state.mvcc.kept.bytes) && is_over(self.charged_bytes())) || self.is_index_full()
     }
 
@@ -49,8 +50,8 @@ impl Engine {
         self.state.mvcc.totals_at(self.charged_from())[1].bytes
     }
 
-    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an
-    /// excess that was since resolved raises nothing.
+    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that a log replay
+    /// raises no alarm for an excess that has since been resolved.
     pub(super) fn enforce_quota(&mut self) {
         let is_exceeded = self.quota.needs_alarm && self.is_over_quota(0);
         if is_exceeded && self.raft.leader().is_some() && self.now >= self.quota.raise_at {
@@ -73,7 +74,7 @@ impl Engine {
         let is_clear = |bytes: u64, limit_bytes: u64| {
             u128::from(bytes) * 100 <= u128::from(limit_bytes) * u128::from(CLEAR_PERCENT)
         };
-        // A write that can never fit must not block all other writes.
+        // Cap the size of the rejected write, so that one that can never fit does not block all other writes.
         let rejected_bytes = self.quota.rejected_bytes.min(self.config.quota_bytes / 2);
         let index_bytes = || index_bytes_at(&self.state, &self.limits, self.charged_from());
         is_clear(self.charged_bytes() + rejected_bytes, self.config.quota_bytes)
@@ -92,7 +93,8 @@ impl Engine {
         }
         let is_due = self.now.ms_since(*self.quota.clear_since.get_or_insert(self.now))
             >= tunable!(AlarmClearMs, CLEAR_MS);
-        // I39: otherwise an operator's alarm could precede this command in the log.
+        // I39: disarm only if nothing is queued or unapplied, or an operator's alarm could precede this
+        // command in the log.
         let is_next = self.proposals.len() == 0 && self.state.applied().0 == self.raft.last_index();
         if is_due && is_next {
             probe!("alarm_cleared_itself");

@@ -1,4 +1,5 @@
-//! Serves reads between two turns, on any thread, with the results that the next turn would give.
+//! Serves reads between two loop iterations, on any thread, with the results that the next iteration would
+//! give.
 
 use super::Engine;
 use crate::auth::{Asked, Auth};
@@ -18,18 +19,18 @@ pub struct ReadState {
     auth: Auth,
     term: u64,
     applied: u64,
-    /// No other member can have committed anything that the view lacks.
+    /// Whether the view is linearizable: no other member can have committed anything that it lacks.
     is_linearizable: bool,
 }
 
 impl ReadState {
-    /// The index of the last entry that it contains.
+    /// The index of the last entry that is applied to this state.
     #[doc(hidden)]
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Whether `read` may be called. Other requests need a turn.
+    /// Whether `read` may be called for this request. Other requests must go through the engine.
     pub fn serves(&self, range: &RangeRequest) -> bool {
         range.serializable || self.is_linearizable
     }
@@ -48,8 +49,8 @@ impl ReadState {
 }
 
 impl Engine {
-    /// Returns the state for reads outside a turn. Call it after `poll`. `None` if the engine may reject
-    /// reads, or must see them to release leases.
+    /// Returns the state for reads between loop iterations. Call it after `poll`. `None` if the engine may
+    /// reject reads, or must see them to release leases held on standby.
     #[doc(hidden)]
     pub fn read_state(&self) -> Option<ReadState> {
         let is_ordinary = self.admit_caller(true).is_ok()

@@ -43,7 +43,7 @@ pub(super) struct Reads {
 pub(super) enum WaitingRead {
     /// A client's Range or read-only Txn.
     Query(RequestId, ReadQuery),
-    /// A client's write, for which this member had no room when it arrived.
+    /// A client's write that may exceed the quota. It is rechecked against an up-to-date state.
     Write(RequestId, Box<Command>),
     /// A client's LeaseLeases.
     Leases(RequestId),
@@ -92,7 +92,8 @@ enum RoundKind {
     Leader(u64),
 }
 
-/// Even after `Setup::numbers_offset`, this lasts 17 years at a thousand attempts per second.
+/// The size of each boot's range of attempt numbers. Even after `Setup::numbers_offset`, it lasts 17 years at
+/// a thousand attempts per second.
 const ATTEMPTS_PER_BOOT: u64 = 1 << 40;
 
 impl Reads {
@@ -222,7 +223,7 @@ impl Engine {
         self.reads.round = Some(Round { kind, since, applied, reads });
     }
 
-    /// Returns the attempt's number.
+    /// Sends a read index request to the leader, and returns its attempt number.
     fn send_read_index(&mut self, leader: MemberId) -> u64 {
         self.reads.last_attempt += 1;
         let attempt = self.reads.last_attempt;
@@ -281,7 +282,8 @@ impl Engine {
         );
         probe!("late_read_index_response_ignored", round.is_none());
         if let Some(round) = round {
-            // I29: a leader has committed everything that was applied before the request was sent.
+            // I29: a leader has committed everything that was applied before the request was sent, so a lower
+            // index reveals a second history.
             if index < round.applied {
                 let evidence = format!(
                     "the leader has committed up to entry {index}, and this member up to {}",
@@ -413,7 +415,7 @@ mod tests {
         WaitingRead::Leases(RequestId { member: MemberId(1), boot: 1, counter })
     }
 
-    /// Two reads in the current round, and one that arrived later.
+    /// Creates two reads in the current round, and one that arrived later.
     fn asked(kind: RoundKind) -> Reads {
         let mut reads = Reads::new(1);
         let (since, applied) = (Time::ZERO, 1);

@@ -47,7 +47,7 @@ impl Engine {
         }
     }
 
-    /// A received state that this release cannot read must not be installed.
+    /// Fails if this release cannot read a received state, which must then not be installed.
     pub(super) fn check_readable_state(&self, state: &State) -> Result<(), TooNew> {
         state.check_version(self.config.member, self.config.release)
     }

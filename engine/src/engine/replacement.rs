@@ -8,7 +8,8 @@ use crate::membership::{ChangeRules, MembershipChange};
 use crate::replacement::Replacement;
 use crate::state::State;
 
-/// The new member takes an existing slot, so `--max-learners` does not apply.
+/// The rules for a replacement's membership changes. The new member takes an existing slot, so
+/// `--max-learners` does not apply.
 const RULES: ChangeRules = ChangeRules { is_strict: true, learners_max: u32::MAX };
 
 /// The member whose replacement this change begins.

@@ -9,11 +9,12 @@ use std::collections::VecDeque;
 const RETAINED_BYTES_MIN: u64 = 256 * 1024 * 1024;
 const RETAINED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
-/// `--snapshot-catchup-entries`. It counts commands, because an etcd entry holds exactly one.
+/// Tracks the `--snapshot-catchup-entries` limit. It counts commands rather than entries, because an etcd
+/// entry holds exactly one command.
 #[derive(Debug)]
 pub(super) struct CatchUpLimit {
     commands_max: u64,
-    /// The commands in each of the last applied entries, oldest first.
+    /// The number of commands in each of the last applied entries, oldest first.
     entries: VecDeque<u64>,
     commands: u64,
 }
@@ -23,7 +24,7 @@ impl CatchUpLimit {
         CatchUpLimit { commands_max, entries: VecDeque::new(), commands: 0 }
     }
 
-    /// Returns the number of entries that are within the limit.
+    /// Records an applied entry, and returns the number of entries that are within the limit.
     fn push(&mut self, commands: u64) -> u64 {
         self.entries.push_back(commands.max(1));
         self.commands += commands.max(1);
@@ -34,7 +35,7 @@ impl CatchUpLimit {
         {
             self.commands -= oldest;
         }
-        // Entries from before the start count as one command each.
+        // Entries that were applied before this member started count as one command each.
         (self.entries.len() as u64).saturating_add(self.commands_max.saturating_sub(self.commands))
     }
 }
@@ -48,7 +49,8 @@ impl Engine {
         let after_index = self.raft.needed_after().max(self.raft.wal_base());
         let bytes_max = match self.catch_up_limit {
             _ if self.cluster.condition.is_full() || self.is_witness() => 0,
-            // The operator's limit replaces the bound, unless a snapshot transfer holds entries beyond it.
+            // `--snapshot-catchup-entries` replaces the size limit, unless a snapshot transfer needs older
+            // entries.
             Some(_) if after_index >= self.raft.horizon() => u64::MAX,
             _ => tunable!(
                 RetainedWalBytes,
@@ -61,7 +63,7 @@ impl Engine {
         }
     }
 
-    /// Call it for each applied entry.
+    /// Advances the oldest index that `--snapshot-catchup-entries` retains. Call it for each applied entry.
     pub(super) fn advance_horizon(&mut self, index: u64, commands: usize) {
         if let Some(limit) = &mut self.catch_up_limit {
             self.raft.set_horizon(index.saturating_sub(limit.push(commands as u64)));

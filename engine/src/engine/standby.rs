@@ -1,8 +1,8 @@
-//! Holds the leases of a restored cluster until applications use them.
+//! Suspends the expiry of a restored cluster's leases (*holds* them) until applications use them.
 //!
-//! During a migration the holders of those leases still renew them at the source. If one expired here, its
+//! During a migration the clients of those leases still renew them at the source. If one expired here, its
 //! keys would be deleted in a revision that the source does not have, and the clusters could never become
-//! equal. A lease only promises to last at least its TTL, so holding it is safe.
+//! equal. A lease is only guaranteed to last at least its TTL, so extending it is safe.
 //!
 //! An authorized request of an application *releases* the leases that it names or whose keys it reads. One
 //! that writes ends the standby, so no lease that an application grants is ever held. A released lease
@@ -28,7 +28,8 @@ use crate::txn;
 use std::collections::BTreeSet;
 
 const DURATION_MAX_MS: u64 = 30 * 60_000;
-/// Releasing more leases than this ends the standby, which bounds its messages.
+/// The maximum number of individually released leases, which bounds the message size. Releasing more ends the
+/// standby.
 const RELEASED_MAX: usize = 256;
 /// For a range with more records than this, the leases are scanned instead of the keys.
 const SCANNED_RECORDS_MAX: usize = 1024;
@@ -59,7 +60,8 @@ impl Engine {
 
     pub(super) fn on_application(&mut self, input: Input) {
         match input {
-            // The holder would take the response as proof that it still has its locks. Apply rejects writes.
+            // Reject keepalives while the gate is not open, because the client would conclude that it still
+            // holds its locks. Writes need no check here, because apply rejects them.
             Input::Request { id, request: Request::LeaseKeepAlive(_), .. } if !self.state.gate.is_open() => {
                 self.push_reply(id, Err(Gate::REJECTION));
             }
@@ -88,8 +90,8 @@ impl Engine {
         self.on_input(input);
     }
 
-    /// Call it after each entry. A new phase restarts all deadlines, also those of expiries that the gate has
-    /// rejected.
+    /// Restarts all lease deadlines when the gate's phase changes, including those of leases whose expiry the
+    /// gate has rejected. Call it after each entry.
     pub(super) fn note_phase(&mut self) {
         let phase = self.state.gate.phase;
         if std::mem::replace(&mut self.phase, phase) != phase && self.leadership.committed_in_term {

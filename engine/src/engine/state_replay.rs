@@ -110,7 +110,7 @@ impl StateReplay {
         !is_replaced
     }
 
-    /// For providing values to a paged state and flushing it.
+    /// The state being replayed, so that the caller can provide values to a paged store and flush it.
     #[doc(hidden)]
     pub fn state_mut(&mut self) -> &mut State {
         &mut self.state
@@ -125,12 +125,12 @@ impl StateReplay {
         self.checkpoints.set_version(self.state.cluster_version());
         probe!("streamed_replay_applied_entry");
         probe!("streamed_replay_swept_compaction", self.state.mvcc.is_sweeping());
-        // Otherwise the state would hold every version that the log contains, compacted or not.
+        // Finish any compaction now, or the state would hold every version that the log contains.
         while self.state.mvcc.compact_slice(usize::MAX) {}
         Ok(())
     }
 
-    /// The arguments of `Engine::recover_replayed`.
+    /// Ends the replay, and returns the arguments for `Engine::recover_replayed`.
     ///
     /// # Errors
     /// The second pass did not find all entries, or this release cannot read an entry that remains to be

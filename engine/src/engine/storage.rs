@@ -61,20 +61,21 @@ impl Engine {
     }
 
     fn update_files(&mut self, update: FilesUpdate) {
-        // Freeing a write buffer takes milliseconds.
+        // Keep a copy to drop on another thread, because freeing a write buffer takes milliseconds.
         self.garbage.push(self.state.clone());
         self.state.update_files(update);
         self.note_disk_pressure();
     }
 
-    /// Called at the end of a turn.
+    /// Emits the pending value loads and WAL reads as jobs. Call it at the end of a loop iteration.
     pub(super) fn request_storage_jobs(&mut self) {
         if let Some(missing) = self.backlog.take_missing() {
             self.cluster.condition.begin(self.now, DiskWork::Load);
             self.jobs.push(Job::Load(missing));
         }
         self.jobs.extend(self.raft.take_log_reads(self.now).into_iter().map(Job::ReadLog));
-        // The checkpoint will remove WAL segments, which should not depend on the last survey.
+        // The checkpoint will remove WAL segments, so refresh the retention instead of relying on the last
+        // periodic update.
         if self.effects.checkpoint.is_some() {
             self.update_retention();
         }
@@ -90,8 +91,8 @@ impl Engine {
         self.state.values().buffered_bytes() > BUFFERS_MAX * self.limits.buffer_bytes
     }
 
-    /// Whether a full write buffer could not be flushed for lack of disk space. Further writes would have to
-    /// be flushed before any space is freed.
+    /// Whether a full write buffer could not be flushed for lack of disk space. Accepting more writes would
+    /// only increase the data that must be flushed before any space can be freed.
     pub(super) fn is_flush_blocked(&self) -> bool {
         self.checkpoints.has_failed() && self.state.values().buffered_bytes() >= self.limits.buffer_bytes
     }

@@ -17,7 +17,7 @@ impl Engine {
         self.note_late_heartbeat();
         #[cfg(feature = "simulation")]
         crate::simulation::memory::flip_if_due(self.config.member.0, |at| {
-            // A staged copy would replace the corrupt state.
+            // Wait until no entry is staged, because its copy of the state would overwrite the corruption.
             !self.backlog.is_staging() && self.state.mvcc.flip_bit(at)
         });
         self.measure_space();
@@ -81,7 +81,8 @@ impl Engine {
         self.note_leadership();
     }
 
-    /// Counts a gap of more than two heartbeat intervals, as etcd does.
+    /// Counts a late heartbeat if more than two heartbeat intervals have passed since the last one, as etcd
+    /// does.
     fn note_late_heartbeat(&mut self) {
         if self.now.ms_since(self.raft.next_tick_at()) > self.config.heartbeat_interval_ms
             && self.raft.is_leader()
@@ -151,7 +152,7 @@ impl Engine {
             && me.client_urls == self.config.client_urls
             && me.incarnation == Some(self.config.incarnation)
             && me.release == Some(self.config.release);
-        // Publishing the same attributes again creates a no-op entry.
+        // If a checkpoint needs a new entry, republish the same attributes as a no-op.
         let is_needed = !is_known || self.needs_entry_for_checkpoint();
         if !is_needed || self.raft.leader().is_none() || self.now < self.backoff.attributes {
             return;

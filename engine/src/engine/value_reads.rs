@@ -12,18 +12,19 @@ use crate::request::{Caller, RequestError};
 use crate::storage::used_index_bytes;
 use std::collections::VecDeque;
 
-/// Smaller reads are not counted, because a request takes this much memory anyway.
+/// The smallest read that counts towards the limit. Any request takes this much memory anyway.
 pub(super) const COUNTED_BYTES_MIN: u64 = 4096;
-/// The maximum total for queued commands. More would only wait in the log and delay all other writes.
+/// The maximum total size of the values that queued commands read. More would only wait in the log and delay
+/// all other writes.
 const SHARED_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// The copies of a value in memory: it is read, provided, copied and buffered.
+/// The number of copies of a value in memory: it is read, provided, copied and buffered.
 const COPIES: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct ValueReads {
     /// The waiting commands, each with the number of bytes that it reads.
     deferred: VecDeque<(RequestId, Caller, Command, u64)>,
-    /// The numbers of the commands that were queued, with their bytes, and the sum of those.
+    /// The number and the read size of each queued command. `queued_bytes` is the sum of those sizes.
     queued: VecDeque<(u64, u64)>,
     queued_bytes: u64,
 }

@@ -18,18 +18,19 @@ use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The log that a witness keeps in memory.
+/// The maximum size of the log that a witness keeps in memory.
 const LOG_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    /// On a leader: the last roster sent, and when to resend it.
+    /// On a leader: the last member list sent to the witness, and when to resend it.
     sent: (BTreeMap<MemberId, Member>, Time),
-    /// On a witness: the leader's applied index in the newest roster.
+    /// On a witness: the leader's applied index in the newest member list received.
     index: u64,
 }
 
-/// A witness publishes no client URLs, so that clients that sync their endpoints skip it.
+/// Adjusts the configuration for a witness. It publishes no client URLs, so that clients that sync their
+/// endpoints skip it.
 pub(super) fn configure(config: &mut Config) {
     if config.member.is_witness() {
         config.client_urls.clear();
@@ -104,8 +105,8 @@ impl Engine {
         }
     }
 
-    /// I25: a new leader may find its own removal in the log. It must not commit entries with the witness
-    /// then, because their only copy would leave with it.
+    /// I25: suspends the witness while a new leader's log contains its own removal. Entries committed with
+    /// the witness would exist only on this leader, and be lost when it is removed.
     pub(super) fn note_own_removal(&mut self) {
         let removal = MembershipChange::Remove(self.config.member);
         let is_leaving = || {

@@ -20,7 +20,7 @@ fn extend(log: &mut Log, random: &mut Random, has_old_leaders: bool) {
     }
 }
 
-/// Two continuations of copies of one log.
+/// Builds two logs that share a prefix and then continue independently.
 fn two_logs(seed: u64, has_old_leaders: bool) -> [Log; 2] {
     let (mut random, mut original) = (Random(seed), Log::new());
     extend(&mut original, &mut random, has_old_leaders);

@@ -42,7 +42,7 @@ pub enum Tunable {
     WatchWindowRecords,
     /// The size of the keys and values in one batch for watchers.
     WatchWindowBytes,
-    /// Batches of history that lagging watchers read per turn.
+    /// Batches of history that lagging watchers read per loop iteration.
     WatchCatchUpSlices,
     /// The changes of a large revision whose events are prepared at once.
     WatchSliceChanges,
@@ -58,21 +58,21 @@ pub enum Tunable {
     SmallFilesMax,
     /// The values that a streamed response loads at once.
     LoadWindowBytes,
-    /// The most keys of a read that is evaluated on the client's task.
+    /// The maximum number of keys in a read that is evaluated on the client's task.
     SmallReadKeys,
     /// The largest response that is loaded before it is sent.
     RangeFoundBytes,
-    /// The size of one piece of a streamed response.
+    /// The size of one chunk of a streamed response.
     RangePieceBytes,
-    /// The keys that are scanned for one such piece.
+    /// The number of keys scanned for one chunk of a streamed response.
     RangePieceKeys,
     /// The maximum cost of compares that the leader leaves to apply.
     AppliedCompareLooks,
     /// The cost of one slice of the compares that the leader evaluates.
     CompareSliceLooks,
-    /// Changes that one turn applies.
+    /// The number of changes that one loop iteration applies.
     ApplySliceKeys,
-    /// How long each slice of a staged entry takes. The shipped value is 0.
+    /// How long each slice of a staged entry takes. It is 0 in production.
     ApplySliceMs,
     /// The size of the unapplied log at which a member stops accepting entries.
     BacklogBytes,
@@ -80,16 +80,16 @@ pub enum Tunable {
     LogReadBytes,
     /// The WAL that is retained for members that are behind.
     RetainedWalBytes,
-    /// How long all members must have room before a NOSPACE alarm clears itself.
+    /// How long all members must have free space before a NOSPACE alarm is disarmed automatically.
     AlarmClearMs,
-    /// The highest revision of a compaction on pressure. The checkers must have seen the history that it
-    /// removes.
+    /// The highest revision that `--compact-on-pressure` may compact to, so that the checkers see the history
+    /// before it is removed.
     CompactedRevisionMax,
-    /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
+    /// How long the WAL task is preempted after it has sent vote requests. It is 0 in production.
     WalPreemptionMs,
 }
 
-/// One more than the last variant.
+/// The number of `Tunable` variants.
 const TUNABLES: usize = Tunable::WalPreemptionMs as usize + 1;
 
 thread_local! {
@@ -98,7 +98,7 @@ thread_local! {
     static PROBES: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Turns the hooks on for this thread. Tunables that are not listed keep their shipped values.
+/// Turns the hooks on for this thread. Tunables that are not listed keep their production values.
 ///
 /// Values must not change while an engine of this thread is alive: its trees were built with them.
 pub fn activate(tuned: impl IntoIterator<Item = (Tunable, usize)>) {

@@ -12,7 +12,7 @@ enum Memory {
 }
 
 thread_local! {
-    /// By member ID.
+    /// The corruption state of each member, by member ID.
     static MEMBERS: RefCell<BTreeMap<u64, Memory>> = const { RefCell::new(BTreeMap::new()) };
 }
 

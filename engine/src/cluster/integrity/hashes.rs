@@ -23,8 +23,8 @@ fn interval_entries() -> u64 {
     tunable!(HashIntervalEntries, 64)
 }
 
-/// Hashes are kept this far before and after the applied index, because members reach an entry at different
-/// times.
+/// How many entries before and after the applied index hashes are kept for, because members reach an entry at
+/// different times.
 fn retained_entries() -> u64 {
     64 * interval_entries()
 }
@@ -37,7 +37,7 @@ pub(super) struct Hashes {
     newest: Option<(u64, u128)>,
     newest_at: Time,
     applied_at: Time,
-    /// When `newest` is sent next.
+    /// When to send `newest` next.
     due_at: Time,
     pub(super) has_diverged: bool,
     is_exiting: bool,
@@ -87,7 +87,8 @@ impl Hashes {
             members.keys().filter(|id| members.contains_key(&me) && **id != me && cx.compares_with(**id))
         {
             actions.push(Action::Send(*other, hash.clone()));
-            // The others may not resend their hashes for a long time, but a claim prompts them to.
+            // The others may not resend their hashes for a long time, so send this member's history, which
+            // prompts them to.
             if self.has_diverged {
                 actions.push(Action::Send(*other, PeerBody::claim(&cx.claim(Standing::Member), false)));
             }

@@ -7,12 +7,13 @@ use crate::mvcc::{RecordRef, Store};
 use crate::state::State;
 use bytes::Bytes;
 
-/// The comparison runs on the main loop, so it covers only the snapshot's first keys and this member's newest
-/// changes.
+/// The maximum number of keys to compare. The comparison runs on the main loop, so it covers only the
+/// snapshot's first keys and this member's newest changes.
 const COMPARED_KEYS_MAX: usize = 100_000;
 const COMPARED_CHANGES_MAX: usize = 1024;
 
-/// False only if no sequence of entries turns `own` into `later`, whose revision must not be lower.
+/// Whether further entries could have turned `own` into `later`. It may return true for a fork, but never
+/// false for a real continuation. The revision of `later` must not be lower than that of `own`.
 pub(super) fn may_continue(own: &State, later: &State) -> bool {
     let lacks_command = |member: &MemberId| {
         !later.removed().contains(member) && later.window.latest(*member) < own.window.latest(*member)

@@ -1,16 +1,16 @@
 //! Decides how a member reacts to another member's history. Both members derive their verdicts from the same
-//! two claims.
+//! pair of `Claim`s. A *side* is the set of members that share one history.
 
 use crate::history::Relation;
 use crate::peer_message::{Claim, Standing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// This side continues, because the other one cannot serve or stops itself.
+    /// Keep running, because the other history's members cannot serve or will stop themselves.
     Continue,
-    /// This side raises the alarm as soon as it has a quorum, and serves nothing until then.
+    /// Raise the alarm as soon as this history has a quorum, and serve no requests until then.
     Alarm,
-    /// This member leaves Raft, so that it keeps its data.
+    /// Stop participating in Raft, so that this member's data is not overwritten.
     Isolate,
 }
 
@@ -18,20 +18,22 @@ pub(super) enum Verdict {
 /// known.
 pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
     let relation = own.history.compare(&theirs.history);
-    // A quorum that a recovery has superseded forks with its next entry, and must not acknowledge that entry.
+    // If one history is a prefix of a later recovery and still has a quorum, its next entry will be a fork.
+    // Report the fork now, so that the entry is never acknowledged.
     let is_passed_over = |one: &Claim, other: &Claim| {
         let last_index = one.history.last_index();
         (relation == Relation::Prefix && one.has_quorum && other.history.was_chosen_after(last_index))
             .then_some(last_index + 1)
     };
     let index = relation.fork_index().or(is_passed_over(own, theirs)).or(is_passed_over(theirs, own))?;
-    // A data directory is evidence only against a history that would accept its incarnation. Any other
-    // history rejects it, and cannot form a quorum with it.
+    // A member's log only matters to a history that would accept its incarnation. Any other history rejects
+    // the member, and cannot form a quorum with it.
     let is_accepted = match theirs.other {
         Standing::OtherDirectory => own.other == Standing::Member && own.has_quorum,
         _ => own.other != Standing::OtherDirectory,
     };
-    // The other side stops in any case, so this side only has to stop if it lacks some of their writes.
+    // A superseded history stops in any case, so this one only has to stop if the other has writes after the
+    // fork.
     let has_no_later_writes = theirs.last_write_index < index;
     let verdict = match (own.has_quorum, theirs.has_quorum) {
         _ if !is_accepted => Verdict::Continue,
@@ -61,7 +63,8 @@ mod tests {
         history
     }
 
-    /// Each side consists of its history, whether it has a quorum, and the other member's standing in it.
+    /// Returns both members' verdicts. Each argument is a member's history, whether it has a quorum, and the
+    /// other member's standing in it.
     #[track_caller]
     fn verdicts(one: (&History, bool, Standing), other: (&History, bool, Standing)) -> Option<[Verdict; 2]> {
         let [one, other] = [one, other].map(|(history, has_quorum, other)| Claim {

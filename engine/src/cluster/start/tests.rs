@@ -3,7 +3,7 @@ use super::*;
 
 const ME: MemberId = MemberId(1);
 
-/// The first member is at the URL "own", and the second at "other". A member with a name has started.
+/// Builds a cluster of two members, at the URLs "own" and "other". A member with a name has started.
 fn cluster(id: u64, members: [(u64, &str); 2]) -> InitialCluster {
     let members = members.into_iter().zip(["own", "other"]).map(|((id, name), url)| {
         let member = Member::new(MemberId(id), vec![url.to_owned()], false);

@@ -3,7 +3,7 @@ use crate::memory_member::{config, first_state};
 
 const NOW: Time = Time::from_ms(100_000);
 const CANDIDATE: MemberId = MemberId(2);
-/// This member completes a quorum, but is too far behind to lead.
+/// A member that completes a quorum, but is too far behind to lead.
 const THIRD: MemberId = MemberId(3);
 
 /// A fault to inject into the candidate.

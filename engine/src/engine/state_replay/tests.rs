@@ -95,7 +95,7 @@ impl History {
         entries
     }
 
-    /// One record with new entries that also commits the oldest `committed` entries.
+    /// Appends one record with new entries, which also commits the oldest `committed` entries.
     fn append(&mut self, data: Vec<Bytes>, committed: usize) {
         let entries = self.stage(data);
         for entry in self.uncommitted.drain(..committed) {
@@ -105,7 +105,7 @@ impl History {
         self.records.push(LogRecord::Append { hard_state: Some(self.hard_state()), entries });
     }
 
-    /// A new leader replaces some of the uncommitted entries.
+    /// Simulates a new leader that replaces some of the uncommitted entries.
     fn elect(&mut self) {
         self.term += 1;
         let kept = self.random.below(self.uncommitted.len() as u64 + 1);
@@ -114,7 +114,8 @@ impl History {
         self.append(vec![data], 0);
     }
 
-    /// A new leader's snapshot replaces the log. Its index may be below the log's last index.
+    /// Simulates a new leader whose snapshot replaces the log. The snapshot's index may be below the log's
+    /// last index.
     fn install(&mut self) {
         self.term += 1;
         self.uncommitted.clear();

@@ -34,17 +34,17 @@ pub(super) struct Node {
 #[derive(Default)]
 pub(super) struct Boot {
     pub(super) is_stalled: bool,
-    /// Reads of values for apply do not complete.
+    /// Whether the value reads for apply are blocked.
     pub(super) holds_loads: bool,
-    /// The disk has no room for a snapshot or for more log.
+    /// Whether the disk has no space for a snapshot or for more log.
     pub(super) is_full: bool,
-    /// Defers `take_effects`.
+    /// Whether `take_effects` is deferred.
     pub(super) gathers: bool,
     pub(super) streams: BTreeSet<StreamId>,
     /// Streams whose client is not reading, with their unread bytes.
     pub(super) slow: BTreeMap<StreamId, usize>,
     leads: Option<u64>,
-    /// The result that `ReadState` gave for this turn's request.
+    /// The result that `ReadState` gave for this iteration's request, which the engine's response must match.
     expected: Option<(RequestId, ReadOutcome)>,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Cluster {
     hashes: BTreeMap<u64, u128>,
     /// Members whose state does not match their log.
     pub(super) damaged: BTreeSet<u64>,
-    /// Members that hold a second history. Unlike damage, that survives a crash.
+    /// Members that hold a second history. Unlike `damaged`, this persists across a crash.
     pub(super) forked: BTreeSet<u64>,
 }
 
@@ -127,7 +127,7 @@ impl Cluster {
         self.handle(id);
     }
 
-    /// Starts a member from its disk as the sole survivor of the cluster.
+    /// Starts a member from its disk as a forced single-member cluster.
     pub(super) fn survive(&mut self, id: u64) {
         let (now, seed) = (self.now, self.seed(id));
         match self.node(id).member.start_alone(seed, now) {
@@ -203,7 +203,7 @@ impl Cluster {
             .engine(id)
             .read_state()
             .filter(|state| state.serves(range) && !self.node(id).boot.gathers)?;
-        // A count fails in the same way, and needs no values.
+        // Use a count-only read, which fails with the same errors but needs no values.
         let read = state.read(caller, RangeRequest { count_only: true, ..range.clone() });
         Some(read.and_then(|read| read.evaluate()).map(|reply| (reply.revision, reply.term)))
     }

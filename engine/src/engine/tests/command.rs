@@ -73,7 +73,7 @@ pub(super) enum Command {
     Cut(u64, u64),
     Heal,
     Crash(u64),
-    /// Sets whether a member's disk has room for a snapshot and for more log.
+    /// Sets whether a member's disk has space for a snapshot and for more log.
     Room(u64, bool),
     /// Requests this many checkpoints, however short the member's log is.
     Renew(u64, u8),
@@ -91,7 +91,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         priority: Option<u64>,
     },
-    /// Starts a member from its disk as the sole survivor of the cluster.
+    /// Starts a member from its disk as a forced single-member cluster.
     Survive(u64),
     /// Saves a snapshot of a member's state, which is carried over to the next cluster.
     Keep(u64),
@@ -128,7 +128,7 @@ pub(super) enum Command {
     Wipe(u64),
     /// Copies a crashed member's disk.
     BackUp(u64),
-    /// The running member is about to begin a second history, so its hashes are no longer compared.
+    /// Marks a running member as about to begin a second history, so that its hashes are no longer compared.
     Fork(u64),
     /// Drops the epoch IDs of a running member's history, as if a release before 0.1.2 had stored its state.
     ForgetHistory(u64),
@@ -184,7 +184,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         prev: Option<bool>,
     },
-    /// txn 1 "if version(a)=0 then put a 1, get a else del a"
+    /// Runs a transaction: txn 1 "if version(a)=0 then put a 1, get a else del a"
     Txn(u64, String),
     Compact {
         member: u64,
@@ -203,7 +203,7 @@ pub(super) enum Command {
     },
     Leases(u64),
     Members(u64, #[arg(optional)] Option<bool>),
-    /// add 1 4 learner=true: member 4 at http://m4:2380, or at the URL of another.
+    /// Adds a member: add 1 4 learner=true adds member 4 at http://m4:2380. at=N uses member N's URL instead.
     Add {
         member: u64,
         new: u64,
@@ -212,7 +212,7 @@ pub(super) enum Command {
         #[arg(key, optional)]
         at: Option<u64>,
     },
-    /// remove 1 4
+    /// Removes a member: remove 1 4
     Remove(u64, u64),
     Promote(u64, u64),
     /// Updates peer URLs. move 1 2 9 changes member 2's to http://m9:2380.
@@ -221,11 +221,11 @@ pub(super) enum Command {
     Lead(u64, u64),
     /// Starts a new member with another member's membership: join 4 1
     Join(u64, u64),
-    /// downgrade 1 validate 3.6, downgrade 1 enable 3.6, downgrade 1 cancel
+    /// Sends a downgrade request: downgrade 1 validate 3.6, downgrade 1 enable 3.6, downgrade 1 cancel
     Downgrade(u64, String, #[arg(optional)] Option<String>),
     /// Prints each member's cluster version and storage version.
     Versions,
-    /// alarm 1 list, alarm 1 raise=corrupt at=2, alarm 1 disarm=nospace at=2
+    /// Sends an alarm request: alarm 1 list, alarm 1 raise=corrupt at=2, alarm 1 disarm=nospace at=2
     Alarm {
         member: u64,
         #[arg(key, optional)]
@@ -242,11 +242,11 @@ pub(super) enum Command {
         #[arg(key, optional)]
         at: Option<u64>,
     },
-    /// auth 1 "user-add alice secret", in the syntax of the `auth` scripts.
+    /// Sends an auth request in the syntax of the `auth` scripts: auth 1 "user-add alice secret"
     Auth(u64, String),
     /// Logs in a user, as if the member had verified the password.
     Login(u64, String),
-    /// The client of a request stops waiting.
+    /// Abandons a request, as if its client had stopped waiting.
     Abandon(u64, u64),
     /// Makes the member transfer leadership, as before a shutdown.
     Stop(u64),
@@ -268,9 +268,9 @@ pub(super) enum Command {
     Cancel(u64, u64, i64),
     Progress(u64, u64),
     Close(u64, u64),
-    /// The client of a stream stops reading.
+    /// Makes the client of a stream stop reading.
     Slow(u64, u64),
-    /// The client of a stream reads its backlog, and resumes reading.
+    /// Makes the client of a stream read its backlog and resume reading.
     Drain(u64, u64),
     /// Injects a forged heartbeat, bypassing partitions: heartbeat 3 from=1 term=2 commit=99
     Heartbeat {

@@ -133,7 +133,8 @@ fn forwarded_commands_respect_pending_limit() {
     assert_eq!(member.engine.as_ref().expect("the member is running").state().leases.len(), 2);
 }
 
-/// A response to an earlier attempt may still arrive, with an index that predates later acknowledged writes.
+/// Attempt numbers must not be reused, because a response to an earlier attempt may still arrive, with an
+/// index that predates later acknowledged writes.
 #[test]
 fn read_index_attempt_numbers_increase() {
     let (meta, state) = first_state(3);

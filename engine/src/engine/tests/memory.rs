@@ -1,4 +1,5 @@
-//! Requests that wait for memory or for their compares, and estimates of memory against a counting allocator.
+//! Tests requests that wait for memory or for their compares, and checks memory estimates against a counting
+//! allocator.
 
 use super::cluster::Cluster;
 use super::parse::{key_range, parse_txn, put_request};
@@ -165,7 +166,8 @@ fn follower_that_cannot_flush_stops_accepting_entries() {
     assert_eq!(cluster.engine(follower).state().hash(), cluster.engine(leader).state().hash());
 }
 
-/// The allocator counts the requested bytes, while the estimates include its rounding.
+/// Asserts that the estimate exceeds the counted bytes by less than half. The allocator counts the requested
+/// bytes, while the estimates include its rounding.
 #[track_caller]
 fn assert_covers(estimate_bytes: u64, counted_bytes: u64) {
     assert!(

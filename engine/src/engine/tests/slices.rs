@@ -1,4 +1,4 @@
-//! Entries that delete more keys than one turn applies.
+//! Tests entries that delete more keys than one loop iteration applies.
 
 use super::cluster::Cluster;
 use super::parse::{key_range, put_request};
@@ -23,7 +23,7 @@ fn txn(success: Vec<TxnOp>) -> Txn {
     Txn { compares: Vec::new(), success, failure: Vec::new() }
 }
 
-/// One member with `KEYS` keys on lease `LARGE`, and lease `SMALL` of 3 s without keys.
+/// Creates one member with `KEYS` keys on lease `LARGE`, and a 3 s lease `SMALL` without keys.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
     cluster.create(1, |config| config.snapshot_commands_min = u64::MAX);
@@ -47,7 +47,7 @@ fn stage(cluster: &mut Cluster, requests: Vec<Request>) {
     assert_eq!(std::mem::take(&mut cluster.out), "", "nothing is published before the last slice");
 }
 
-/// The response that the request gets within one turn, if any.
+/// Submits a request, and returns the response that it gets within one loop iteration, if any.
 fn ask(cluster: &mut Cluster, request: Request) -> String {
     cluster.ask(1, false, request);
     std::mem::take(&mut cluster.out)
@@ -92,7 +92,7 @@ fn large_delete_is_published_atomically() {
         let store = cluster.engine(1).state().store();
         assert_eq!((store.revision(), store.current().keys()), (before.revision + 1, 0), "{request:?}");
         let sliced = cluster.engine(1).state().store().hash();
-        // The first turn after a restart applies the WAL without slices.
+        // The first loop iteration after a restart applies the whole WAL without slicing.
         cluster.ask(1, false, grant(LeaseId(9), 60));
         cluster.run().unwrap();
         cluster.crash(1);

@@ -1,4 +1,4 @@
-//! NOSPACE alarms that clear themselves, and compaction on pressure.
+//! Tests the automatic disarming of NOSPACE alarms, and `--compact-on-pressure`.
 
 use super::cluster::Cluster;
 use super::command::Command;
