@@ -82,8 +82,8 @@ impl Gate {
         }
     }
 
-    /// Encodes the gate as an alarm. Raising the alarm sets the gate, provided that it is the `next` of the
-    /// current one. The response contains the resulting gate.
+    /// Encodes the gate as an alarm. Raising the alarm sets the gate only if the current gate's `next`
+    /// returns it. The response contains the resulting gate.
     pub fn to_alarm(self) -> Alarm {
         let low_bits = (self.phase as u64) << ATTEMPT_BITS | u64::from(self.attempt) & ATTEMPT_MASK;
         Alarm { kind: AlarmKind::Corrupt, member: MemberId(GATE_TAG << 32 | low_bits) }

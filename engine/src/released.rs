@@ -1,5 +1,5 @@
-//! Paths and methods that released programs use (docs/rust-api.md). Nothing else in this crate depends on
-//! them.
+//! Paths and methods that are kept for code written against earlier releases (docs/rust-api.md). Within this
+//! crate, only tests use them.
 //!
 //! Each module here is re-exported by the public module of the same name.
 

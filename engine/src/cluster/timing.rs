@@ -20,8 +20,8 @@ pub(super) struct Timing {
     /// The configured election timeout. A peer is alive if it sent a message within this time, and a healthy
     /// leader probes this often.
     pub(super) election_ms: u64,
-    /// I27: how long a leader must have received nothing from a member before replacing it. A live member
-    /// would have campaigned by then.
+    /// I27: how long a leader must have received nothing from a member before replacing it. A live voting
+    /// data member would have campaigned by then.
     pub(super) silence_ms: u64,
     /// The shortest time without messages after which Raft deposes a leader. The followers would then have to
     /// wait for their own election timeouts.

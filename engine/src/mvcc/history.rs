@@ -20,7 +20,7 @@ pub(crate) struct Total {
     pub(crate) hash: u128,
     /// The sum of their sizes.
     pub(crate) bytes: u64,
-    /// The part of `bytes` that is the values of stubs.
+    /// The size of the values that stubs refer to. It is included in `bytes`.
     pub(crate) external_bytes: u64,
     pub(crate) versions: u64,
 }

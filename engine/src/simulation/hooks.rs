@@ -30,7 +30,7 @@ pub enum Tunable {
     BackupStepVersions,
     /// Leases that a backup writes per step.
     BackupStepLeases,
-    /// Versions that one pass in revision or address order collects.
+    /// The batch size, in versions, of a scan in revision or address order.
     RevisionPassVersions,
     /// The size of a message in a backup stream.
     BackupMessageBytes,

@@ -32,7 +32,7 @@ pub struct Flush {
     entries: Vec<RecordRef>,
 }
 
-/// The next versions of a flush, or of an import.
+/// A chunk of index entries and values that a flush or an import writes.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct FlushChunk {

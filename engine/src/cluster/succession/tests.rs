@@ -64,7 +64,7 @@ fn hands_over(cause: HandoverCause, for_ms: u64, flaw: Flaw) -> bool {
 }
 
 #[test]
-fn each_cause_tolerates_only_some_flaws_of_a_successor() {
+fn successor_eligibility_depends_on_handover_cause() {
     use DiskWork::{CatchUp, Checkpoint, Load, Wal};
     use HandoverCause::*;
     let flaws: [(&str, Flaw); 9] = [

@@ -133,10 +133,7 @@ async fn revert_matches_model() {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let found = kv.range(local_range(&prefix)).await.unwrap().into_inner().kvs;
         let found: BTreeMap<_, _> = found.iter().map(|kv| (text(kv.key()), text(kv.value()))).collect();
-        assert_eq!(
-            found, expected,
-            "seed {seed}; replay: cargo test --test server revert_matches_model"
-        );
+        assert_eq!(found, expected, "seed {seed}; replay: cargo test --test server revert_matches_model");
     }
 }
 

@@ -21,7 +21,7 @@ enum Scenario {
     /// One member's WAL is corrupt at any position, which may destroy its vote or its last entries.
     OneWal,
     NewestSegment,
-    /// Each member's WAL has a different corrupt entry.
+    /// Each data member's WAL has a different corrupt entry.
     AllWals,
     AllIndexes,
     /// The index or the manifest is corrupt on all members but one, and sometimes their WALs too.

@@ -25,7 +25,8 @@ const LEASE_SLACK: Duration = Duration::from_secs(4);
 const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;
 /// The smallest snapshot section of any run (`SizeGroup::Snapshots`).
 const PIECE_BYTES: u64 = 1024;
-/// The round trip of a snapshot chunk, in median delays. It allows for long tails and retransmissions.
+/// The round trip of a snapshot chunk, as a multiple of the median network delay. It allows for long tails
+/// and retransmissions.
 const DELAYS_PER_PIECE: u64 = 10;
 /// The polling interval.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);

@@ -108,7 +108,8 @@ pub(super) fn fetch(channel: io::Result<Channel>, request: FetchRequest) -> Fetc
 }
 
 async fn call(channel: Channel, request: FetchRequest) -> io::Result<Fetched> {
-    // A value can be as large as any member's `--max-request-bytes` has ever been.
+    // Do not limit the size of these responses: a value may have been written under a larger
+    // `--max-request-bytes`.
     let has_values =
         matches!(request.wanted, Some(Wanted::Values(_) | Wanted::Entries(_) | Wanted::State(_)));
     let bytes_max = if has_values { usize::MAX } else { FRAME_BYTES_MAX };
