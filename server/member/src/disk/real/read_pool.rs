@@ -74,7 +74,6 @@ mod tests {
     use super::*;
     use futures_util::future::try_join_all;
     use std::cell::OnceCell;
-    use std::collections::HashSet;
     use tokio::sync::oneshot;
 
     fn pool(lifetime: Duration) -> (ReadPool, Worker) {
@@ -109,13 +108,17 @@ mod tests {
     #[tokio::test]
     async fn no_job_is_lost_while_busy_threads_are_replaced() {
         let (pool, fallback) = pool(Duration::ZERO);
-        let mut threads = HashSet::new();
+        let mut threads = Vec::new();
         while threads.len() <= 4 * THREADS {
             let jobs =
                 (0..100).map(|number| pool.run(&fallback, move || (number, std::thread::current().id())));
             let (numbers, ids): (Vec<_>, Vec<_>) = try_join_all(jobs).await.unwrap().into_iter().unzip();
             assert_eq!(numbers, Vec::from_iter(0..100));
-            threads.extend(ids);
+            for id in ids {
+                if !threads.contains(&id) {
+                    threads.push(id);
+                }
+            }
         }
     }
 }
