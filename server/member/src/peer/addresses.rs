@@ -215,7 +215,7 @@ impl Addresses {
 
     pub(super) fn of_non_member(&self, id: MemberId) -> Option<Vec<String>> {
         let known = self.lock();
-        known.non_members.iter().find(|(stranger, _)| *stranger == id).map(|(_, urls)| urls.clone())
+        known.non_members.iter().find(|(other, _)| *other == id).map(|(_, urls)| urls.clone())
     }
 
     /// Whether `id` is a member other than this one.
