@@ -1,35 +1,38 @@
 //! Hooks for the simulator (docs/simulation.md#probes-and-tunables). Not a stable API.
 //!
-//! Only the simulator enables the `simulation` feature. Without it, `probe!` generates no code and `tunable!`
-//! is the production value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing
-//! with the feature until a simulation activates them on its own thread.
+//! Only the simulator and tests enable the `simulation` feature. Without it, `probe!` generates no code and
+//! `tunable!` is the production value. Cargo unifies features in workspace-wide builds, so the hooks also do
+//! nothing with the feature until a simulation activates them on its own thread.
+//!
+//! This crate's unit tests always have the hooks. A dev-dependency on the crate itself would make them wait
+//! for the library's build, and would put the hooks into the `throughput` benchmark.
 
-#[cfg(feature = "simulation")]
+#[cfg(any(test, feature = "simulation"))]
 mod hooks;
 #[cfg(feature = "simulation")]
 pub mod memory;
 
-#[cfg(feature = "simulation")]
+#[cfg(any(test, feature = "simulation"))]
 pub use hooks::{Tunable, activate, is_active, record_probe, retune, take_probes, tuned};
 
 /// Whether a simulation runs on this thread.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(any(test, feature = "simulation")))]
 pub const fn is_active() -> bool {
     false
 }
 
 /// Asserts that a test reaches a state that random seeds do not. Dropping the returned guard panics unless
-/// this thread has hit the probe. Without the `simulation` feature, it checks nothing.
+/// this thread has hit the probe. Tests of other crates need the `simulation` feature, or it checks nothing.
 #[must_use]
 pub fn require_probe(name: &'static str) -> impl Sized {
-    #[cfg(feature = "simulation")]
+    #[cfg(any(test, feature = "simulation"))]
     let name = hooks::RequiredProbe::new(name);
     name
 }
 
 /// Counts a rare state: `probe!("name")`, or `probe!("name", condition)`. The condition must have no side
 /// effects.
-#[cfg(feature = "simulation")]
+#[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! probe {
@@ -42,7 +45,7 @@ macro_rules! probe {
 
 /// Generates no code. The condition is still type-checked, so that the items it uses are not reported as dead
 /// code.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(any(test, feature = "simulation")))]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! probe {
@@ -55,7 +58,7 @@ macro_rules! probe {
 
 /// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the production
 /// value `shipped`.
-#[cfg(feature = "simulation")]
+#[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! tunable {
@@ -65,7 +68,7 @@ macro_rules! tunable {
 }
 
 /// Expands to the production value.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(any(test, feature = "simulation")))]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! tunable {

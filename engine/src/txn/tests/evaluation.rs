@@ -43,9 +43,7 @@ fn change(world: &mut World, random: &mut Random) {
 fn decided_transaction_matches_original_on_latest_state() {
     for seed in 0..3000 {
         let (mut random, mut world) = (Random::new(seed), World::new());
-        #[cfg(feature = "simulation")]
         crate::simulation::retune(crate::simulation::Tunable::CompareSliceLooks, Some(1 << random.below(8)));
-        #[cfg(feature = "simulation")]
         crate::simulation::retune(crate::simulation::Tunable::AppliedCompareLooks, Some(0));
         (0..random.below(30)).for_each(|_| change(&mut world, &mut random));
         let original = draw(&mut random, 2);
