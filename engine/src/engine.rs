@@ -232,7 +232,7 @@ impl Engine {
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
             watches,
             pending: Pending::default(),
-            proposals: Proposals::new(),
+            proposals: Proposals::new(config.member, config.boot),
             costly: CostlyCompares::default(),
             value_reads: ValueReads::default(),
             reads: Reads::new(config.boot),

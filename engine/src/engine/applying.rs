@@ -100,8 +100,11 @@ impl Engine {
     /// its entry.
     fn publish(&mut self, proposal: &Proposal, applied: Option<Applied>) {
         self.proposals.forget(proposal.id);
-        let waiting =
-            if self.is_own(proposal) { self.pending.take_command(proposal.id.number) } else { None };
+        let waiting = if self.proposals.is_own(proposal.id) {
+            self.pending.take_command(proposal.id.number)
+        } else {
+            None
+        };
         let Some(applied) = applied else {
             probe!("command_dropped_as_repeat");
             // Either the command was applied before and its client, if any, got a response then, or it is too
@@ -156,16 +159,12 @@ impl Engine {
     /// applied, but their outcomes are unknown on this member.
     pub(super) fn fail_skipped_requests(&mut self) {
         let waiting = self.pending.commands();
-        let skipped = waiting.filter(|(number, _)| self.state.was_applied(self.own_id(*number)));
+        let skipped = waiting.filter(|(number, _)| self.state.was_applied(self.proposals.own_id(*number)));
         let skipped: Vec<RequestId> = skipped.map(|(_, id)| id).collect();
         for id in skipped {
             probe!("answer_unknown_after_snapshot");
             self.reply(id, Err(RequestError::Timeout));
         }
-    }
-
-    fn is_own(&self, proposal: &Proposal) -> bool {
-        proposal.id == self.own_id(proposal.id.number)
     }
 
     fn reply_to_applied(

@@ -35,8 +35,9 @@ impl Engine {
                         .for_each(|alarm| self.propose_own(Command::AlarmActivate(alarm)));
                 }
                 Action::RequestAlarm(leader) => {
-                    let commands = divergence_alarms(self.config.member)
-                        .map(|alarm| self.encode_own(0, Caller::Member, Command::AlarmActivate(alarm)).bytes);
+                    let commands = divergence_alarms(self.config.member).map(|alarm| {
+                        self.proposals.encode_own(0, Caller::Member, Command::AlarmActivate(alarm)).bytes
+                    });
                     self.send(leader, PeerBody::Forward(commands.into()));
                 }
                 Action::Exit(diverged) => self.effects.diverged = Some(diverged),

@@ -106,7 +106,8 @@ impl Engine {
         self.proposals.take_change();
         probe!("change_refused_by_leader");
         self.leadership.was_handed_over &= !self.cluster.peers.has_witness();
-        self.propose_substitute(&Proposal { command: Command::MembershipRefused(refusal), ..proposal });
+        let substitute = Proposal { command: Command::MembershipRefused(refusal), ..proposal };
+        self.proposals.push_substitute(&substitute, self.now);
     }
 
     fn decide_change(&self, command: &Command) -> Verdict {

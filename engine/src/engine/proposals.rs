@@ -10,8 +10,10 @@ use super::pending::WaitsFor;
 use super::reads::WaitingRead;
 use super::value_reads::COUNTED_BYTES_MIN;
 use crate::command::{Caller, Command, Encoded, EntryBuilder, Proposal, encode};
+use crate::dedup_window::DedupWindow;
 use crate::ids::{CommandId, MemberId, RequestId};
 use crate::peer_message::PeerBody;
+use crate::random::Random;
 use crate::request::RequestError;
 use crate::time::Time;
 use crate::txn::is_costly;
@@ -44,8 +46,9 @@ pub(super) struct Proposals {
     buffer: BytesMut,
     /// The number of this member's last command in this boot.
     pub(super) last_number: u64,
-    /// The boot to use in command IDs, if it is higher than this member's own boot count.
-    adopted_boot: u32,
+    member: MemberId,
+    /// The boot in command IDs: this member's boot count, or a higher one from `skip_used_ids`.
+    boot: u32,
     /// The applied index at which Raft rejected the last proposal. Applying more entries frees capacity for a
     /// retry.
     rejected_at: Option<u64>,
@@ -68,7 +71,7 @@ fn encoded(bytes: Bytes, command: &Command) -> Encoded {
 
 impl Proposals {
     /// Creates empty queues.
-    pub(super) fn new() -> Proposals {
+    pub(super) fn new(member: MemberId, boot: u32) -> Proposals {
         Proposals {
             queue: VecDeque::new(),
             changes: VecDeque::new(),
@@ -76,7 +79,8 @@ impl Proposals {
             cancelled: Vec::new(),
             buffer: BytesMut::with_capacity(BUFFER_BYTES),
             last_number: 0,
-            adopted_boot: 0,
+            member,
+            boot,
             rejected_at: None,
             is_change_deferred: false,
         }
@@ -88,6 +92,35 @@ impl Proposals {
         self.last_number
     }
 
+    /// Skips command IDs that are already used. A member restored from an old disk image has an old boot
+    /// count, so the cluster would drop its commands as duplicates. The skip is random, because commands of
+    /// earlier runs may still be in flight.
+    fn skip_used_ids(&mut self, window: &DedupWindow, random: &mut Random) {
+        let (boot, number) = window.latest(self.member);
+        if (boot, number) > (self.boot, self.last_number) {
+            self.boot = boot;
+            // Clamp the number to prevent an overflow. Only a malformed command from a peer can have one this
+            // high.
+            let used = number.min(u64::MAX / 2).max(self.last_number);
+            self.last_number = used + random.below(1 << 40);
+        }
+    }
+
+    /// The ID of this member's command with this number, in the current boot.
+    pub(super) fn own_id(&self, number: u64) -> CommandId {
+        CommandId { member: self.member, boot: self.boot, number }
+    }
+
+    pub(super) fn is_own(&self, id: CommandId) -> bool {
+        id == self.own_id(id.number)
+    }
+
+    pub(super) fn encode_own(&mut self, number: u64, caller: Caller, command: Command) -> Encoded {
+        let proposal = Proposal { id: self.own_id(number), caller, command };
+        let bytes = encode(&mut self.buffer, &proposal);
+        encoded(bytes, &proposal.command)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.queue.len() + self.changes.len()
     }
@@ -95,6 +128,12 @@ impl Proposals {
     fn push(&mut self, id: CommandId, since: Time, command: Encoded) {
         let queue = if command.changes_members { &mut self.changes } else { &mut self.queue };
         queue.push_back(Queued { id, since, command });
+    }
+
+    /// Queues a substitute for a command that this leader will not propose, under the same ID.
+    pub(super) fn push_substitute(&mut self, proposal: &Proposal, since: Time) {
+        let bytes = encode(&mut self.buffer, proposal);
+        self.push(proposal.id, since, encoded(bytes, &proposal.command));
     }
 
     /// The oldest queued membership change.
@@ -186,59 +225,24 @@ impl Engine {
                 return None;
             }
         };
-        self.skip_used_ids();
+        self.proposals.skip_used_ids(&self.state.window, &mut self.random);
         let number = self.proposals.next_number();
-        let command = self.encode_own(number, caller, command);
+        let command = self.proposals.encode_own(number, caller, command);
         if let Err(refusal) = admit_size(&command.bytes, self.config.request_bytes_max) {
             self.push_reply(id, Err(refusal));
             return None;
         }
         let waits_for = WaitsFor::Command { number, command: command.clone(), sent_at: self.now, refusal };
         self.pending.add(id, since, until, waits_for);
-        self.proposals.push(self.own_id(number), self.now, command);
+        self.proposals.push(self.proposals.own_id(number), self.now, command);
         Some(number)
-    }
-
-    /// Skips command IDs that are already used. A member restored from an old disk image has an old boot
-    /// count, so the cluster would drop its commands as duplicates. The skip is random, because commands of
-    /// earlier runs may still be in flight.
-    fn skip_used_ids(&mut self) {
-        let (boot, number) = self.state.window.latest(self.config.member);
-        if (boot, number) > (self.own_id(0).boot, self.proposals.last_number) {
-            self.proposals.adopted_boot = boot;
-            // Clamp the number to prevent an overflow. Only a malformed command from a peer can have one this
-            // high.
-            let used = number.min(u64::MAX / 2).max(self.proposals.last_number);
-            self.proposals.last_number = used + self.random.below(1 << 40);
-        }
     }
 
     /// Proposes an internal command. No client waits for it and it may be lost, so the caller must check
     /// later and retry.
     pub(super) fn propose_own(&mut self, command: Command) {
-        let command = self.encode_own(0, Caller::Member, command);
-        self.proposals.push(self.own_id(0), self.now, command);
-    }
-
-    /// The ID of this member's command with this number, in the current boot.
-    pub(super) fn own_id(&self, number: u64) -> CommandId {
-        CommandId {
-            member: self.config.member,
-            boot: self.config.boot.max(self.proposals.adopted_boot),
-            number,
-        }
-    }
-
-    pub(super) fn encode_own(&mut self, number: u64, caller: Caller, command: Command) -> Encoded {
-        let proposal = Proposal { id: self.own_id(number), caller, command };
-        let bytes = encode(&mut self.proposals.buffer, &proposal);
-        encoded(bytes, &proposal.command)
-    }
-
-    /// Queues a substitute for a command that this leader will not propose, under the same ID.
-    pub(super) fn propose_substitute(&mut self, proposal: &Proposal) {
-        let bytes = encode(&mut self.proposals.buffer, proposal);
-        self.proposals.push(proposal.id, self.now, encoded(bytes, &proposal.command));
+        let command = self.proposals.encode_own(0, Caller::Member, command);
+        self.proposals.push(self.proposals.own_id(0), self.now, command);
     }
 
     /// Proposes the queued commands to Raft, or forwards them to the leader. Without a leader, they stay
@@ -253,7 +257,7 @@ impl Engine {
         } else if let Some(leader) = self.raft.leader() {
             self.forward(leader);
             for numbers in cancelled.chunks(CANCELS_PER_FRAME_MAX) {
-                let body = PeerBody::CancelForward { boot: self.own_id(0).boot, numbers: numbers.to_vec() };
+                let body = PeerBody::CancelForward { boot: self.proposals.boot, numbers: numbers.to_vec() };
                 self.send(leader, body);
             }
         }
@@ -401,7 +405,7 @@ impl Engine {
         let sent_by = Time::from_ms(self.now.as_ms().saturating_sub(sent_before_ms));
         for (number, command) in self.pending.take_unsent_commands(sent_by, self.now) {
             probe!("forward_repeated");
-            self.proposals.push(self.own_id(number), self.now, command);
+            self.proposals.push(self.proposals.own_id(number), self.now, command);
         }
         if let Some(leader) = self.raft.leader().filter(|_| !self.raft.is_leader()) {
             for (id, caller, request) in self.pending.take_unsent_lease_requests(sent_by, self.now) {
