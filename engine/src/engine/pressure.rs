@@ -9,7 +9,8 @@ use super::Engine;
 use crate::command::Command;
 use crate::interface::Pressure;
 use crate::request::AlarmKind;
-use crate::storage::{index_bytes_at, is_small};
+use crate::state::State;
+use crate::storage::{Limits, index_bytes_at, is_small};
 use crate::time::Time;
 
 /// A compaction begins above this percentage. It aims for `TARGET_PERCENT`, but keeps the revisions that
@@ -29,13 +30,44 @@ enum Limit {
     Disk,
 }
 
-/// The space that one limit leaves for history.
+impl Limit {
+    /// The bytes that count towards the limit after a compaction at this revision.
+    fn used_bytes(self, state: &State, limits: &Limits, revision: i64) -> u64 {
+        match self {
+            Limit::Quota | Limit::Disk => state.mvcc.totals_at(revision)[1].bytes,
+            Limit::Memory => index_bytes_at(state, limits, revision),
+        }
+    }
+}
+
+/// The space that one limit leaves for a state's history.
 #[derive(Clone, Copy, Debug)]
-struct Headroom {
+struct Headroom<'a> {
+    state: &'a State,
+    limits: &'a Limits,
     limit: Limit,
     /// The bytes that no compaction can free.
     live_bytes: u64,
     history_bytes_max: u64,
+}
+
+impl Headroom<'_> {
+    /// Whether the history after a compaction at this revision takes more than `percent` of the headroom.
+    fn is_exceeded(&self, revision: i64, percent: u64) -> bool {
+        let used_bytes = self.limit.used_bytes(self.state, self.limits, revision);
+        let history_bytes = used_bytes.saturating_sub(self.live_bytes);
+        u128::from(history_bytes) * 100 > u128::from(self.history_bytes_max) * u128::from(percent)
+    }
+
+    /// The oldest compaction revision that reduces the history to at most `percent` of the headroom.
+    fn first_within(&self, percent: u64) -> i64 {
+        let (mut too_old, mut enough) = (self.state.mvcc.compacted_revision(), self.state.mvcc.revision());
+        while enough - too_old > 1 {
+            let middle = too_old.midpoint(enough);
+            *if self.is_exceeded(middle, percent) { &mut too_old } else { &mut enough } = middle;
+        }
+        enough
+    }
 }
 
 #[derive(Debug, Default)]
@@ -80,10 +112,10 @@ impl Engine {
         }
     }
 
-    fn pressure(&self, room: Headroom) -> Option<Pressure> {
+    fn pressure(&self, room: Headroom<'_>) -> Option<Pressure> {
         let (compacted, delay) =
             (self.state.mvcc.compacted_revision(), if self.raft.is_leader() { 0 } else { STEP_PERCENT });
-        if !self.exceeds(room, compacted, HIGH_PERCENT + delay) {
+        if !room.is_exceeded(compacted, HIGH_PERCENT + delay) {
             return None;
         }
         // Keep one revision before the oldest that a watcher needs, because it holds the event's previous
@@ -95,10 +127,10 @@ impl Engine {
             .chain(self.cluster.needed_revision(self.now, &self.raft));
         let spared =
             needed.filter(|revision| *revision >= compacted).min().map_or(i64::MAX, |revision| revision - 1);
-        let mut revision = self.first_within(room, TARGET_PERCENT).min(spared);
-        if self.exceeds(room, compacted, CRITICAL_PERCENT + delay) {
-            revision = revision.max(self.first_within(room, HIGH_PERCENT));
-        } else if self.exceeds(room, revision, HIGH_PERCENT - STEP_PERCENT) {
+        let mut revision = room.first_within(TARGET_PERCENT).min(spared);
+        if room.is_exceeded(compacted, CRITICAL_PERCENT + delay) {
+            revision = revision.max(room.first_within(HIGH_PERCENT));
+        } else if room.is_exceeded(revision, HIGH_PERCENT - STEP_PERCENT) {
             return None;
         }
         let limit = match room.limit {
@@ -111,7 +143,7 @@ impl Engine {
 
     /// The headroom under a limit. `None` if usage is far below the limit, or if the live keys alone exceed
     /// it, so that a mistyped limit does not discard history needlessly.
-    fn room(&self, limit: Limit) -> Option<Headroom> {
+    fn room(&self, limit: Limit) -> Option<Headroom<'_>> {
         let (kept_bytes, is_paged) = (self.state.mvcc.state_bytes(), self.state.values().is_paged());
         let disk_bytes = if self.cluster.condition.is_full() { Some(0) } else { self.space.disk_bytes };
         let limit_bytes = match limit {
@@ -121,7 +153,7 @@ impl Engine {
             }
             Limit::Disk => disk_bytes.filter(|disk_bytes| is_paged && kept_bytes > disk_bytes / 4),
         }?;
-        let live_bytes = self.used_bytes(limit, self.state.mvcc.revision());
+        let live_bytes = limit.used_bytes(&self.state, &self.limits, self.state.mvcc.revision());
         let history_bytes_max = match limit {
             Limit::Quota | Limit::Memory => limit_bytes.checked_sub(live_bytes)?,
             // Files settle at 1.5 times their contents, and compacted history takes a while to be reclaimed.
@@ -130,29 +162,6 @@ impl Engine {
                 (limit_bytes.saturating_sub(live_bytes / 2 * 3) / 2).max(2 * self.limits.buffer_bytes)
             }
         };
-        Some(Headroom { limit, live_bytes, history_bytes_max })
-    }
-
-    /// The bytes that count towards the limit after a compaction at this revision.
-    fn used_bytes(&self, limit: Limit, revision: i64) -> u64 {
-        match limit {
-            Limit::Quota | Limit::Disk => self.state.mvcc.totals_at(revision)[1].bytes,
-            Limit::Memory => index_bytes_at(&self.state, &self.limits, revision),
-        }
-    }
-
-    fn exceeds(&self, room: Headroom, revision: i64, percent: u64) -> bool {
-        let history_bytes = self.used_bytes(room.limit, revision).saturating_sub(room.live_bytes);
-        u128::from(history_bytes) * 100 > u128::from(room.history_bytes_max) * u128::from(percent)
-    }
-
-    /// The oldest compaction revision that reduces the history to at most `percent` of the headroom.
-    fn first_within(&self, room: Headroom, percent: u64) -> i64 {
-        let (mut too_old, mut enough) = (self.state.mvcc.compacted_revision(), self.state.mvcc.revision());
-        while enough - too_old > 1 {
-            let middle = too_old.midpoint(enough);
-            *if self.exceeds(room, middle, percent) { &mut too_old } else { &mut enough } = middle;
-        }
-        enough
+        Some(Headroom { state: &self.state, limits: &self.limits, limit, live_bytes, history_bytes_max })
     }
 }
