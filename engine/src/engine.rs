@@ -228,7 +228,7 @@ impl Engine {
             limits: setup.limits,
             backlog: Backlog::default(),
             deadlines: Deadlines::new(),
-            standby: None,
+            standby: setup.is_on_standby.then(|| Standby::new(now)),
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
             watches,
             pending: Pending::default(),
@@ -274,9 +274,6 @@ impl Engine {
             engine.publish_members();
         }
         engine.verify(|integrity, cx| integrity.resume(cx, setup.evidence));
-        if setup.is_on_standby {
-            engine.begin_standby();
-        }
         engine
     }
 

@@ -7,11 +7,13 @@
 use super::condition::{Condition, DiskWork, Health};
 use super::link::Link;
 use super::peers::Peers;
+use super::rejection::Rejection;
 use super::role::Role;
 use super::succession::{Evidence, Handover, Succession};
 use super::timing::Timing;
 use crate::config::Config;
 use crate::ids::MemberId;
+use crate::membership::MembershipChange;
 use crate::peer_message::{Message, Probe, Protocol, Report};
 use crate::raft::Driver;
 use crate::time::Time;
@@ -365,7 +367,19 @@ impl Coordinator {
         raft.is_leader() || self.leader_probe.protocol >= Protocol::WITNESS
     }
 
-    pub(crate) fn all_support_witness(&self, raft: &Driver) -> bool {
+    /// Whether this member may propose or forward the change. A cluster has at most one witness, and a leader
+    /// of an earlier release would send it all data.
+    pub(crate) fn admit_witness(&self, raft: &Driver, change: &MembershipChange) -> Result<(), Rejection> {
+        if !matches!(change, MembershipChange::Add { id, .. } if id.is_witness()) {
+            return Ok(());
+        }
+        if self.peers.has_witness() {
+            return Err(Rejection::SecondWitness);
+        }
+        self.all_support_witness(raft).then_some(()).ok_or(Rejection::WitnessUnsupported)
+    }
+
+    fn all_support_witness(&self, raft: &Driver) -> bool {
         match raft.is_leader() {
             true => self.peers.all_support(Protocol::WITNESS),
             false => self.leader_probe.all_support_witness,

@@ -116,6 +116,20 @@ impl Checkpoints {
         self.has_failed
     }
 
+    /// The oldest release that can start from this member's data directory.
+    pub(super) fn storage_version(&self) -> Release {
+        self.durable.reader
+    }
+
+    /// Whether a requested checkpoint needs an entry after the log's `last_index`. Snapshots are named by
+    /// their index, so an idle member needs one more entry to replace a manifest.
+    pub(super) fn needs_entry(&self, state: &State, last_index: u64) -> bool {
+        state.values().is_paged()
+            && self.wanted > 0
+            && self.in_progress.is_none()
+            && last_index <= self.written.index
+    }
+
     pub(super) fn applied(&mut self, entry_bytes: usize) {
         self.log_bytes += entry_bytes as u64;
     }
@@ -217,21 +231,6 @@ impl Engine {
         }
         self.note_disk_pressure();
         self.raft.set_congested(self.are_buffers_overfull());
-    }
-
-    /// Whether a requested checkpoint needs a new entry. Snapshots are named by their index, so an idle
-    /// member needs one more entry to replace a manifest.
-    pub(super) fn needs_entry_for_checkpoint(&self) -> bool {
-        let due = &self.checkpoints;
-        self.state.values().is_paged()
-            && due.wanted > 0
-            && due.in_progress.is_none()
-            && self.raft.last_index() <= due.written.index
-    }
-
-    /// The oldest release that can start from this member's data directory.
-    pub(super) fn storage_version(&self) -> Release {
-        self.checkpoints.durable.reader
     }
 }
 

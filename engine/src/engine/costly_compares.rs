@@ -11,7 +11,7 @@ use crate::command::{Command, Proposal, decode, encode};
 use crate::ids::{CommandId, RequestId};
 use crate::interface::Job;
 use crate::request::Caller;
-use crate::state::Outcome;
+use crate::state::{Outcome, State};
 use crate::txn::{Evaluation, is_costly, restore_results};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -73,24 +73,24 @@ impl CostlyCompares {
         self.waiting.pop_front();
         self.is_holding = false;
     }
-}
 
-impl Engine {
     /// Queues the command for background evaluation if its compares are too costly. Otherwise returns it.
-    pub(super) fn divert_costly(&mut self, queued: Queued) -> Option<Queued> {
-        let view = self.state.mvcc.current();
+    pub(super) fn divert(&mut self, queued: Queued, state: &State) -> Option<Queued> {
+        let view = state.mvcc.current();
         match queued.command.may_be_costly.then(|| decode(queued.command.bytes.clone())) {
             Some(Ok(Proposal { caller, command: Command::Txn(txn), .. }))
-                if is_costly(&txn, Some(view)) && self.state.authorize_txn(&caller, &txn).is_ok() =>
+                if is_costly(&txn, Some(view)) && state.authorize_txn(&caller, &txn).is_ok() =>
             {
                 let evaluation = Box::new(Evaluation::new(txn, view.clone()));
-                self.costly.waiting.push_back((Waiting { queued, caller, outdated: 0 }, evaluation));
+                self.waiting.push_back((Waiting { queued, caller, outdated: 0 }, evaluation));
                 None
             }
             _ => Some(queued),
         }
     }
+}
 
+impl Engine {
     /// Corrects the outcome of a client's transaction, in case the leader has swapped its branches.
     pub(super) fn restore_results(&self, id: RequestId, applied: &Command, outcome: &mut Outcome) {
         // The leader removes all compares when it swaps the branches.

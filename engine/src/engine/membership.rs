@@ -22,10 +22,6 @@ use crate::request::Response;
 use crate::snapshot::meta_of;
 use crate::time::Time;
 
-/// The percentage of the leader's log that a learner must have to be promoted (etcd's
-/// `readyPercentThreshold`).
-const LEARNER_READY_PERCENT: u64 = 90;
-
 /// The progress of this member's own removal.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
@@ -124,10 +120,10 @@ impl Engine {
                 false => Verdict::Unhealthy(Rejection::AlreadyRemoved(old)),
             };
         }
-        if let Err(rejection) = self.admit_witness(change) {
+        if let Err(rejection) = self.cluster.admit_witness(&self.raft, change) {
             return Verdict::Unhealthy(rejection);
         }
-        if matches!(change, MembershipChange::Promote(learner) if !self.is_ready_to_vote(*learner)) {
+        if matches!(change, MembershipChange::Promote(learner) if !self.raft.is_ready_to_vote(*learner)) {
             return Verdict::LearnerNotReady;
         }
         // With a witness, the leader may have the only copy of the newest writes, so it must transfer
@@ -153,10 +149,6 @@ impl Engine {
             Some(to) if is_own_removal && !self.leadership.was_handed_over => Verdict::HandOver(to),
             _ => Verdict::Propose,
         }
-    }
-
-    pub(super) fn is_ready_to_vote(&self, learner: MemberId) -> bool {
-        self.raft.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 
     /// Whether a quorum of the voters would be healthy after the change. A new member does not count, because

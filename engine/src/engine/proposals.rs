@@ -312,7 +312,7 @@ impl Engine {
             }
             let taken = self.take_from_queue(self.config.entry_commands_max, self.config.entry_bytes_max);
             let taken: Vec<Queued> =
-                taken.into_iter().filter_map(|queued| self.divert_costly(queued)).collect();
+                taken.into_iter().filter_map(|queued| self.costly.divert(queued, &self.state)).collect();
             if decided.is_none() && taken.is_empty() {
                 continue;
             }

@@ -139,6 +139,15 @@ impl Reads {
         }
     }
 
+    /// When to retry the read index request to the leader.
+    pub(super) fn next_retry_at(&self, election_timeout_ms: u64) -> Option<Time> {
+        let round = self.round.as_ref()?;
+        match round.kind {
+            RoundKind::Leader(_) => Some(round.since.plus_ms(election_timeout_ms / 2)),
+            RoundKind::Quorum(_) => None,
+        }
+    }
+
     fn take_round(&mut self, kind: RoundKind) -> Option<Round> {
         self.round.take_if(|round| round.kind == kind)
     }
@@ -193,7 +202,7 @@ fn is_for_leader(read: &WaitingRead) -> bool {
 impl Engine {
     /// Begins a round for the waiting reads, unless one is in progress.
     pub(super) fn request_read_index(&mut self) {
-        if self.next_read_retry_at().is_some_and(|at| self.now >= at) {
+        if self.reads.next_retry_at(self.config.election_timeout_ms).is_some_and(|at| self.now >= at) {
             probe!("read_index_retried");
             match self.raft.leader().zip(self.reads.round.as_mut()) {
                 Some((leader, round)) => {
@@ -243,15 +252,6 @@ impl Engine {
             self.reads.push(WaitingRead::Member { from, attempt });
         } else {
             self.send_read_index_reply(from, attempt, index);
-        }
-    }
-
-    /// When to retry the read index request to the leader.
-    pub(super) fn next_read_retry_at(&self) -> Option<Time> {
-        let round = self.reads.round.as_ref()?;
-        match round.kind {
-            RoundKind::Leader(_) => Some(round.since.plus_ms(self.config.election_timeout_ms / 2)),
-            RoundKind::Quorum(_) => None,
         }
     }
 

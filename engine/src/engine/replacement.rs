@@ -24,7 +24,7 @@ impl Engine {
         match replaced_by(&self.state, change) {
             Some(_) if self.cluster.leader_supports_replacement(&self.raft) => Ok(RULES),
             Some(old) => Err(Rejection::OldLeader(old)),
-            None => self.admit_witness(change).map(|()| self.config.change_rules),
+            None => self.cluster.admit_witness(&self.raft, change).map(|()| self.config.change_rules),
         }
     }
 
@@ -69,7 +69,7 @@ impl Engine {
                 let has_started = self.state.members()[&new].incarnation.is_some()
                     && self.cluster.peers.is_alive(self.now, new);
                 let has_caught_up =
-                    self.is_ready_to_vote(new) && (new.is_witness() || !self.raft.is_far_behind(new));
+                    self.raft.is_ready_to_vote(new) && (new.is_witness() || !self.raft.is_far_behind(new));
                 probe!("replacement_promoted", is_promoted && has_started && has_caught_up);
                 (is_promoted && has_started && has_caught_up).then_some(MembershipChange::Promote(new))
             }

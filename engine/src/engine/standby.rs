@@ -42,6 +42,10 @@ pub(super) struct Standby {
 }
 
 impl Standby {
+    pub(super) fn new(now: Time) -> Standby {
+        Standby { ends_at: now.plus_ms(DURATION_MAX_MS), announce_at: now, released: BTreeSet::new() }
+    }
+
     fn holds(&self, id: LeaseId) -> bool {
         !self.released.contains(&id)
     }
@@ -53,11 +57,6 @@ pub(super) fn is_held(id: LeaseId, gate: Gate, standby: Option<&Standby>) -> boo
 }
 
 impl Engine {
-    pub(super) fn begin_standby(&mut self) {
-        let (ends_at, announce_at) = (self.now.plus_ms(DURATION_MAX_MS), self.now);
-        self.standby = Some(Standby { ends_at, announce_at, released: BTreeSet::new() });
-    }
-
     pub(super) fn on_application(&mut self, input: Input) {
         match input {
             // Reject keepalives while the gate is not open, because the client would conclude that it still

@@ -75,7 +75,7 @@ impl Engine {
             alarms: self.alarms(),
             is_learner: me.is_some_and(|me| me.is_learner),
             cluster_version: self.state.cluster_version(),
-            storage_version: self.storage_version(),
+            storage_version: self.checkpoints.storage_version(),
             downgrade: self.state.downgrade(),
             auth_enabled: self.state.auth().is_enabled(),
             auth_revision: self.state.auth().revision(),

@@ -108,7 +108,7 @@ impl Engine {
             self.watches.next_at(),
             self.are_lease_timers_active().then(|| self.deadlines.next_at()).flatten(),
             self.auto_compaction.next_at(),
-            self.next_read_retry_at(),
+            self.reads.next_retry_at(self.config.election_timeout_ms),
             self.leadership.transfer_until,
         ];
         others.into_iter().flatten().fold(tick, Time::min).max(self.now)
@@ -153,7 +153,7 @@ impl Engine {
             && me.incarnation == Some(self.config.incarnation)
             && me.release == Some(self.config.release);
         // If a checkpoint needs a new entry, republish the same attributes as a no-op.
-        let is_needed = !is_known || self.needs_entry_for_checkpoint();
+        let is_needed = !is_known || self.checkpoints.needs_entry(&self.state, self.raft.last_index());
         if !is_needed || self.raft.leader().is_none() || self.now < self.backoff.attributes {
             return;
         }

@@ -1,4 +1,4 @@
-//! A witness's view of the cluster, and the membership rules of a cluster with a witness.
+//! A witness's view of the cluster, and the data members' reactions to a witness.
 //! `raft::driver::witness` handles its log.
 //!
 //! A witness's entries are empty, so it cannot apply membership changes. Instead, the leader sends it the
@@ -6,7 +6,6 @@
 //! votes.
 
 use super::Engine;
-use crate::cluster::Rejection;
 use crate::command::{Command, decode_entry};
 use crate::config::Config;
 use crate::ids::MemberId;
@@ -76,18 +75,6 @@ impl Engine {
             self.publish_members();
         }
         Ok(())
-    }
-
-    /// Whether this member may propose or forward the change. A cluster has at most one witness, and a leader
-    /// of an earlier release would send it all data.
-    pub(super) fn admit_witness(&self, change: &MembershipChange) -> Result<(), Rejection> {
-        if !matches!(change, MembershipChange::Add { id, .. } if id.is_witness()) {
-            return Ok(());
-        }
-        if self.cluster.peers.has_witness() {
-            return Err(Rejection::SecondWitness);
-        }
-        self.cluster.all_support_witness(&self.raft).then_some(()).ok_or(Rejection::WitnessUnsupported)
     }
 
     /// Marks this member as stale if the witness refuses its vote, which means that it has missed writes.

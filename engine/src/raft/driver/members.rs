@@ -15,6 +15,10 @@ use crate::ids::MemberId;
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
 
+/// The percentage of the leader's log that a learner must have to be promoted (etcd's
+/// `readyPercentThreshold`).
+const LEARNER_READY_PERCENT: u64 = 90;
+
 /// A member's status in the Raft configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
@@ -83,5 +87,11 @@ impl Driver {
     pub fn has_of_log(&self, member: MemberId) -> Option<(u64, u64)> {
         let matched = |member: MemberId| Some(self.raw.raft.prs().get(member.0)?.matched);
         Some((matched(member)?, matched(self.me)?))
+    }
+
+    /// Whether a learner has enough of this leader's log to be promoted. True for an unknown member, whose
+    /// promotion apply rejects.
+    pub(crate) fn is_ready_to_vote(&self, learner: MemberId) -> bool {
+        self.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 }
