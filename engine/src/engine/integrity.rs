@@ -1,11 +1,11 @@
 //! Passes events to [`Integrity`], and carries out its decisions.
 
-use super::{Engine, queries};
+use super::Engine;
 use crate::cluster::integrity::{Action, Context, Integrity};
 use crate::cluster::{Evidence, divergence_alarms};
 use crate::command::Command;
 use crate::peer_message::PeerBody;
-use crate::request::{Alarm, AlarmKind, Caller, RequestError, Response};
+use crate::request::{Alarm, Caller};
 
 impl Engine {
     pub(super) fn integrity_context(&self) -> Context<'_> {
@@ -65,14 +65,6 @@ impl Engine {
             alarms.extend(divergence_alarms(self.config.member));
         }
         alarms.into_iter().collect()
-    }
-
-    pub(super) fn alarm_list(
-        &self,
-        caller: &Caller,
-        kind: Option<AlarmKind>,
-    ) -> Result<Response, RequestError> {
-        queries::alarm_list(&self.state, self.alarms(), caller, kind)
     }
 
     /// Persists the commit index. Otherwise, after a restart, this member would let a second history replace

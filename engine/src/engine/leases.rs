@@ -8,9 +8,7 @@ use crate::command::Command;
 use crate::ids::{Grant, RequestId};
 use crate::lease::Lease;
 use crate::peer_message::{LeaseRequest, LeaseResponse, PeerBody};
-use crate::request::{
-    Caller, LeaseId, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RequestError, Response,
-};
+use crate::request::{Caller, LeaseId, RequestError, Response};
 use crate::state::LeaseChange;
 use std::collections::BTreeMap;
 
@@ -51,8 +49,9 @@ impl Engine {
         match request {
             LeaseRequest::KeepAlive(id) => self.keep_alive(asker, id),
             LeaseRequest::TimeToLive(request) => {
-                let response = LeaseResponse::TimeToLive(self.time_to_live(request));
-                self.send_lease_response(asker, Ok(response));
+                let left_ms = self.deadlines.remaining_ms(request.id, self.now);
+                let response = queries::time_to_live(&self.state, request, left_ms);
+                self.send_lease_response(asker, Ok(LeaseResponse::TimeToLive(response)));
             }
         }
     }
@@ -89,18 +88,6 @@ impl Engine {
         for asker in askers {
             self.send_lease_response(*asker, Ok(LeaseResponse::KeepAlive { ttl_secs }));
         }
-    }
-
-    fn time_to_live(&self, request: LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse {
-        let LeaseTimeToLiveRequest { id, keys: with_keys } = request;
-        let (Some(lease), Some(left_ms)) =
-            (self.state.leases.get(id), self.deadlines.remaining_ms(id, self.now))
-        else {
-            return LeaseTimeToLiveResponse { id, ttl_secs: -1, granted_ttl_secs: 0, keys: Vec::new() };
-        };
-        let keys = if with_keys { self.state.leases.keys(id).cloned().collect() } else { Vec::new() };
-        let ttl_secs = (left_ms / 1000).cast_signed();
-        LeaseTimeToLiveResponse { id, ttl_secs, granted_ttl_secs: lease.granted_ttl_secs, keys }
     }
 
     /// Sends a lease response to a local client or to the member that forwarded the request.

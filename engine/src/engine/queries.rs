@@ -4,7 +4,10 @@
 use crate::effects::ReadQuery;
 use crate::peer_message::LeaseRequest;
 use crate::release::Release;
-use crate::request::{Alarm, AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, RequestError, Response};
+use crate::request::{
+    Alarm, AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, RequestError, Response,
+};
 use crate::state::State;
 
 type QueryResult = Result<Response, RequestError>;
@@ -29,6 +32,21 @@ pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) ->
     state.authorize_administrator(caller)?;
     state.admits_downgrade(to)?;
     Ok(Response::Downgrade(state.cluster_version()))
+}
+
+/// Describes a lease. `left_ms` is the time until its deadline, if the leader tracks one.
+pub(super) fn time_to_live(
+    state: &State,
+    request: LeaseTimeToLiveRequest,
+    left_ms: Option<u64>,
+) -> LeaseTimeToLiveResponse {
+    let LeaseTimeToLiveRequest { id, keys: with_keys } = request;
+    let (Some(lease), Some(left_ms)) = (state.leases.get(id), left_ms) else {
+        return LeaseTimeToLiveResponse { id, ttl_secs: -1, granted_ttl_secs: 0, keys: Vec::new() };
+    };
+    let keys = if with_keys { state.leases.keys(id).cloned().collect() } else { Vec::new() };
+    let ttl_secs = (left_ms / 1000).cast_signed();
+    LeaseTimeToLiveResponse { id, ttl_secs, granted_ttl_secs: lease.granted_ttl_secs, keys }
 }
 
 /// Serves an auth request for which `auth::is_served_locally` is true.

@@ -377,7 +377,9 @@ impl Engine {
                 self.reply_to_reader(id, |engine, caller| queries::member_list(&engine.state, caller));
             }
             WaitingRead::Alarms(id, kind) => {
-                self.reply_to_reader(id, |engine, caller| engine.alarm_list(caller, kind));
+                self.reply_to_reader(id, |engine, caller| {
+                    queries::alarm_list(&engine.state, engine.alarms(), caller, kind)
+                });
             }
             WaitingRead::Downgrade(id, to) => {
                 self.reply_to_reader(id, |engine, caller| {

@@ -27,7 +27,7 @@ impl Engine {
         );
         // An isolated member's log may never get the alarm, so the member reports it locally.
         if let (true, Request::Alarm(AlarmRequest::List(kind))) = (self.is_isolated(), &request) {
-            return self.push_reply(id, self.alarm_list(&caller, *kind));
+            return self.push_reply(id, queries::alarm_list(&self.state, self.alarms(), &caller, *kind));
         }
         if let Err(refusal) = self.admit_caller(require_leader) {
             return self.push_reply(id, Err(refusal));
