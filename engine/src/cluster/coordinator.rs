@@ -168,6 +168,7 @@ impl Coordinator {
         if raft.lead_transferee().is_none()
             && let Some(handover) = self.succession.decide(&self.evidence(now, raft))
         {
+            assert!(raft.is_leader(), "{handover:?} by a member that does not lead in term {}", raft.term());
             self.succession.begin(now, &self.timing, handover);
             self.peers.iter_mut().for_each(|(_, peer)| peer.preferred_since = None);
             self.update_campaign_delay(now);

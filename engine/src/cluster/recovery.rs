@@ -91,7 +91,24 @@ pub fn plan<'a>(
     let leader = reports.iter().filter(|report| report.is_leader).max_by_key(|report| report.term);
     let source = if is_continued { newest } else { leader.ok_or(Obstacle::NoLeader)? };
     let source = others.find(|member| member.id == source.member).ok_or(Obstacle::RemovedSource)?;
-    Ok(Plan { source, index_min: is_continued.then_some(newest.applied_index), hard_state })
+    let plan = Plan { source, index_min: is_continued.then_some(newest.applied_index), hard_state };
+    check_plan(&plan, me, remains, reports);
+    Ok(plan)
+}
+
+/// Asserts the rules at the top of this module. They hold whatever the WAL and the peers have reported.
+fn check_plan(plan: &Plan<'_>, me: MemberId, remains: Remains, reports: &[Report]) {
+    let HardState { term, vote, .. } = plan.hard_state;
+    let cannot_vote_twice = match remains.hard_state {
+        Some(stored) => term > stored.term || plan.hard_state == stored,
+        None => vote == me && reports.iter().all(|report| report.term <= term),
+    };
+    assert!(cannot_vote_twice, "{plan:?} would free a vote of {remains:?}");
+    let keeps_entries = match plan.index_min {
+        Some(index_min) => remains.base_index.is_some_and(|base_index| base_index <= index_min),
+        None => reports.iter().any(|report| report.member == plan.source.id && report.is_leader),
+    };
+    assert!(keeps_entries, "{plan:?} could lose acknowledged entries of {remains:?}");
 }
 
 impl Plan<'_> {

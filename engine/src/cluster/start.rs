@@ -138,7 +138,7 @@ pub enum Refusal {
 /// Decides how to start, or returns `None` until more `peers` have responded. Peers matter only for a
 /// directory that is empty or belongs to a removed member.
 pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option<Start> {
-    match directory {
+    let start = match directory {
         Directory::Empty => match &flags.founds {
             Some((first, me)) => found(flags, first, *me, peers),
             None => join(flags, peers),
@@ -146,6 +146,35 @@ pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option
         Directory::Removed(me) => return_after_removal(flags, me, peers),
         Directory::Read { is_corrupt, defect } => Some(open(flags, is_corrupt, defect)),
         Directory::Replayed(me, members) => Some(check_owner(flags, me, members)),
+    }?;
+    assert!(is_safe(&start, flags, directory, peers), "{start:?} is unsafe for {directory:?} with {peers:?}");
+    Some(start)
+}
+
+/// The postcondition of `decide`, for any input: a start neither reuses an ID that may have voted, nor
+/// abandons a member's files, nor votes with files that lack data.
+fn is_safe(start: &Start, flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> bool {
+    let is_unused = |me: MemberId| !clusters(peers).any(|cluster| has_started(cluster, me));
+    match (start, directory) {
+        (Start::Found(first, me), Directory::Empty) => {
+            let holds_data = |peer: &Peer| matches!(peer, Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id);
+            is_unused(*me) && !is_pending(peers) && !peers.iter().any(holds_data)
+        }
+        (Start::Join(_, me), Directory::Empty) => is_unused(*me),
+        (Start::Apply, Directory::Empty | Directory::Removed(_)) => flags.rejoins,
+        (Start::Resume, Directory::Read { is_corrupt, defect }) => {
+            !is_corrupt && (defect.is_none() || flags.is_survivor)
+        }
+        (Start::Repair(repair), Directory::Read { defect, .. }) => {
+            match defect.filter(|_| !flags.is_survivor) {
+                Some(Defect::Conflict | Defect::Duplicate) => false,
+                Some(Defect::LostEntries) => *repair == Repair::Log,
+                Some(Defect::NeedsState) | None => true,
+            }
+        }
+        (Start::Isolate, Directory::Read { defect, .. }) => defect == Some(Defect::Conflict),
+        (Start::Resume, Directory::Replayed(..)) | (Start::Refuse(_), _) => true,
+        _ => false,
     }
 }
 

@@ -156,6 +156,21 @@ impl Evidence<'_> {
             HandoverCause::SlowWal | HandoverCause::BadLinks | HandoverCause::Priority => false,
         }
     }
+
+    /// Asserts what all causes require of a new leader. Writes are blocked until it has caught up, and a fault
+    /// would make it hand leadership back.
+    fn check_handover(&self, handover: Handover) {
+        let (follower, peer) = self
+            .voters()
+            .find(|(follower, _)| follower.id == handover.to)
+            .expect("the successor was chosen among the voters");
+        let has_log = !follower.id.is_witness() && follower.matched > 0 && !follower.is_far_behind;
+        assert!(has_log, "{handover:?} to a member that lacks the log: {follower:?}");
+        assert!(
+            self.is_urgent(handover.cause) || self.is_fit(peer),
+            "{handover:?} to a member with a fault: {peer:?}"
+        );
+    }
 }
 
 /// Estimates how long the work would take on a member. Its last checkpoint or read may predate a slowdown
@@ -225,7 +240,10 @@ impl Succession {
             return None;
         }
         let mut causes = HandoverCause::ALL.into_iter();
-        causes.find_map(|cause| Some(Handover { to: self.successor(cause, evidence)?, cause }))
+        let handover =
+            causes.find_map(|cause| Some(Handover { to: self.successor(cause, evidence)?, cause }))?;
+        evidence.check_handover(handover);
+        Some(handover)
     }
 
     fn successor(&self, cause: HandoverCause, evidence: &Evidence<'_>) -> Option<MemberId> {
