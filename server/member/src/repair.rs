@@ -85,6 +85,14 @@ impl Repair for Repairer {
                 }
                 rest = later;
             }
+            // The caller serves or rewrites these values without checking them again.
+            let missing = stubs.iter().filter(|stub| !stub.is_loaded()).count();
+            assert_eq!(
+                first_failure.is_ok(),
+                missing == 0,
+                "a repair left {missing} of {} values unloaded",
+                stubs.len()
+            );
             first_failure
         })
     }

@@ -156,7 +156,11 @@ impl Repairer {
                 return Err(io::Error::other("the member is not the leader"));
             }
             if now.applied >= before.last_index {
-                return member.state().await.map_err(io::Error::other);
+                let state = member.state().await.map_err(io::Error::other)?;
+                // The main loop publishes a status only after it has applied those entries.
+                let (index, last_index) = (snapshot_meta(&state).index, before.last_index);
+                assert!(index >= last_index, "the state at {index} lacks the log up to {last_index}");
+                return Ok(state);
             }
             member.clock.sleep_until(member.clock.now().plus_ms(POLL_MS)).await;
         }

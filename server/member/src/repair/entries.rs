@@ -9,7 +9,8 @@ use crate::peer::{Donor, Fetched, Identities};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
-use detcd_engine::wal::repair::{Fragments, LinkedEntry, Suffix, decode_linked, encode_linked};
+use detcd_engine::raft::HardState;
+use detcd_engine::wal::repair::{Fragments, LinkedEntry, LogPosition, Suffix, decode_linked, encode_linked};
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
 use std::io;
@@ -76,6 +77,11 @@ pub(super) fn responses(
     })
 }
 
+/// The last position and the hard state of a log. A repair only fills the gaps before them.
+fn end_of(log: &Suffix) -> (LogPosition, HardState) {
+    (log.entries.last().map_or(log.base, |entry| (entry.index, entry.term)), log.hard_state)
+}
+
 impl Peers {
     /// Offers the entries to the members whose incarnation is known. A witness neither sends nor receives
     /// entries (I26).
@@ -99,7 +105,8 @@ impl Peers {
     /// complete.
     pub(crate) async fn complete(&self, members: &[Member], log: &mut Fragments) -> Option<Suffix> {
         let first_index = log.covered_index().saturating_add(1);
-        let wanted = WantedEntries { first_index, last_index: log.suffix()?.base.0 };
+        let (last_index, end) = log.suffix().map(|own| (own.base.0, end_of(&own)))?;
+        let wanted = WantedEntries { first_index, last_index };
         // Ignore errors, because the status request that follows reports why a peer fails.
         let from = |peer| {
             let next = |mut responses: Fetched| async move {
@@ -113,6 +120,11 @@ impl Peers {
             batch.into_iter().for_each(|linked| log.add(linked));
             if let Some(whole) = log.whole_log() {
                 probe!("wal_completed_by_peers");
+                assert_eq!(
+                    end_of(&whole),
+                    end,
+                    "the peers' entries changed this member's last entry or vote"
+                );
                 return Some(whole);
             }
         }

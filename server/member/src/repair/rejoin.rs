@@ -132,6 +132,7 @@ impl Repairer {
             )),
             Decision::Premature => Err(io::Error::other("the old member has not been removed yet")),
             Decision::Grant(found) => {
+                assert_eq!(found.incarnation, None, "ID {} would get a second data directory", found.id);
                 let members = state.members().values().map(PeerMember::from).collect();
                 Ok(Placement { member: found.id.0, members, ..placement(found) })
             }
