@@ -1,4 +1,4 @@
-//! The `history` and `keys` scenarios: one member is filled, killed, restarted and read.
+//! The `history`, `keys` and `compacted` scenarios: one member is filled, killed, restarted and read.
 
 use crate::dataset::Dataset;
 use crate::progress::Progress;
@@ -12,15 +12,19 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, measurements: &mut M
     let member = &cluster.members[0];
     let fill = async {
         wait_until_serving(member).await;
+        let empty_bytes = member.anonymous_bytes();
         let started = Instant::now();
         dataset.write(member, 0).await;
         let write_time = started.elapsed();
         memory::settle().await;
-        (write_time, wait_until_serving(member).await)
+        (empty_bytes, write_time, wait_until_serving(member).await)
     };
-    let ((write_time, revision), peak_bytes) = memory::peak_during(&cluster.members, fill).await;
+    let ((empty_bytes, write_time, revision), peak_bytes) = memory::peak_during(&cluster.members, fill).await;
+    let per_key = |bytes: u64| bytes.saturating_sub(empty_bytes) / dataset.keys.count();
     measurements.seconds("time to write", write_time);
-    measurements.megabytes("anonymous memory after the writes", member.anonymous_bytes());
+    let settled_bytes = member.anonymous_bytes();
+    measurements.megabytes("anonymous memory after the writes", settled_bytes);
+    measurements.count("memory per key after the writes, B", per_key(settled_bytes));
     measurements.megabytes("peak anonymous memory during the writes", peak_bytes);
 
     let progress = Progress::wait("restarting");
@@ -37,7 +41,9 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, measurements: &mut M
     };
     let (restart_time, peak_bytes) = memory::peak_during(&cluster.members, restart).await;
     measurements.seconds("restart after SIGKILL", restart_time);
-    measurements.megabytes("anonymous memory after the restart", member.anonymous_bytes());
+    let settled_bytes = member.anonymous_bytes();
+    measurements.megabytes("anonymous memory after the restart", settled_bytes);
+    measurements.count("memory per key after the restart, B", per_key(settled_bytes));
     measurements.megabytes("peak anonymous memory during the restart", peak_bytes);
     measurements.megabytes("disk use", data_dir::allocated_bytes(&member.data_dir));
 

@@ -21,10 +21,11 @@ pub(crate) struct Scenario {
 
 impl Scenario {
     /// Every scenario, with `scale` times its number of keys.
-    pub(crate) fn all(scale: f64) -> [Scenario; 11] {
+    pub(crate) fn all(scale: f64) -> [Scenario; 12] {
         let scaled = |keys: f64| (keys * scale).round().max(1.0) as u64;
         let history = Dataset::new(scaled(150_000.0), 4_096, 3);
         let keys = Dataset::new(scaled(1_000_000.0), 256, 1);
+        let compacted = Dataset::compacted(scaled(1_000_000.0), 64);
         let restart = |name, help, dataset: &Dataset| Scenario {
             name,
             help,
@@ -46,6 +47,7 @@ impl Scenario {
         [
             restart("history", "Memory, restart and cold reads: 150,000 keys of 4 KiB, 3 versions", &history),
             restart("keys", "The same with 1,000,000 keys of 256 B", &keys),
+            restart("compacted", "The same with 1,000,000 compacted keys of 64 B", &compacted),
             delete("revoke", "Three members revoke a lease with 1,000,000 keys", Request::Revoke, false),
             delete("delete", "One DeleteRange instead of the revoke", Request::DeleteRange, false),
             delete("revoke-watched", "The revoke, with a watcher of the keys", Request::Revoke, true),

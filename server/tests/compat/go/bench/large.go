@@ -6,7 +6,6 @@ import (
 	"math"
 	"regexp"
 	"strings"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -24,7 +23,7 @@ func largeWorkloads() (workloads []largeWorkload) {
 		workloads = append(workloads, largeWorkload{fmt.Sprintf(name, size), members, rounds, func(c *cluster) []figure { return run(c, size) }})
 	}
 	for _, divisor := range []int{10, 1} {
-		add("%d keys", *largeKeys/divisor, 1, 1, manyKeys)
+		add("%d keys", *largeKeys/divisor, 1, 1, compactManyKeys)
 		add("%d MB of objects", *largeMegabytes/divisor, 3, 1, replaceMember)
 	}
 	add("%d leases", 100_000, 1, 1, checkpointWithLeases)
@@ -112,32 +111,24 @@ func compactAll(client *clientv3.Client) {
 	must(client.Compact(ctx, must(client.Put(ctx, "revision", "")).Header.Revision))
 }
 
-func manyKeys(c *cluster, keys int) []figure {
+// compactManyKeys measures a compaction that frees one version among many keys. The scenario `compacted` of
+// server/benches/storage measures the memory and the restart of such a member.
+func compactManyKeys(c *cluster, keys int) []figure {
 	const compactions = 5
-	client, emptyBytes := c.connect(c.endpoints[0]), c.anonymousBytes()
+	client := c.connect(c.endpoints[0])
 	for tenth := range 10 {
 		fill(client, tenth*(keys/10), keys/10, strings.Repeat("v", 64))
 		compactAll(client)
 	}
+	expect("keys", c.awaitKeys(c.endpoints[0]), keys/10*10)
 	c.awaitIdle()
-	bytesPerKey := func() float64 { return (c.anonymousBytes() - emptyBytes) / float64(keys) }
-	figures := []figure{{"memory per key, B", bytesPerKey()}}
 	compacting := c.threadMicros(0, func() {
 		for range compactions {
 			compactAll(client)
 			c.awaitIdle()
 		}
 	})
-	c.members[0].Kill()
-	started := time.Now()
-	c.members[0] = must(c.configs[0].Start())
-	expect("keys", c.awaitKeys(c.endpoints[0]), keys/10*10)
-	restart := time.Since(started)
-	c.awaitIdle()
-	return append(figures,
-		figure{"memory per key after a restart, B", bytesPerKey()},
-		figure{"restart after SIGKILL, s", restart.Seconds()},
-		figure{"CPU time of a put, its compaction and an idle second, ms", compacting.total / compactions / 1000})
+	return []figure{{"CPU time of a put, its compaction and an idle second, ms", compacting.total / compactions / 1000}}
 }
 
 // hashAndCompact measures the work that visits every key in the order of revisions.
