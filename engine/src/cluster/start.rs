@@ -157,7 +157,10 @@ fn is_safe(start: &Start, flags: &Flags, directory: Directory<'_>, peers: &[Peer
     let is_unused = |me: MemberId| !clusters(peers).any(|cluster| has_started(cluster, me));
     match (start, directory) {
         (Start::Found(first, me), Directory::Empty) => {
-            let holds_data = |peer: &Peer| matches!(peer, Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id);
+            let holds_data = |peer: &Peer| match peer {
+                Peer::Runs { cluster, has_data, .. } => *has_data && cluster.id == first.id,
+                _ => false,
+            };
             is_unused(*me) && !is_pending(peers) && !peers.iter().any(holds_data)
         }
         (Start::Join(_, me), Directory::Empty) => is_unused(*me),

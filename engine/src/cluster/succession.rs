@@ -157,8 +157,8 @@ impl Evidence<'_> {
         }
     }
 
-    /// Asserts what all causes require of a new leader. Writes are blocked until it has caught up, and a fault
-    /// would make it hand leadership back.
+    /// Asserts what all causes require of a new leader. Writes are blocked until it has caught up, and a
+    /// fault would make it hand leadership back.
     fn check_handover(&self, handover: Handover) {
         let (follower, peer) = self
             .voters()
