@@ -167,7 +167,13 @@ fn data_bytes(entries: &[LogEntry]) -> usize {
 /// Applies the committed tail, and returns everything that a restart must not change.
 fn outcome(mut engine: Engine) -> (u128, u64, Release, Option<u64>, Checkpoints) {
     let checkpoint = engine.take_effects().checkpoint.map(|checkpoint| checkpoint.meta.index);
-    (engine.state.hash(), engine.raft.last_index(), engine.storage_version(), checkpoint, engine.checkpoints)
+    (
+        engine.state.hash(),
+        engine.raft.last_index(),
+        engine.checkpoints.storage_version(),
+        checkpoint,
+        engine.checkpoints,
+    )
 }
 
 #[test]
