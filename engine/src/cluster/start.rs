@@ -164,7 +164,7 @@ fn is_safe(start: &Start, flags: &Flags, directory: Directory<'_>, peers: &[Peer
             is_unused(*me) && !is_pending(peers) && !peers.iter().any(holds_data)
         }
         (Start::Join(_, me), Directory::Empty) => is_unused(*me),
-        (Start::Apply, Directory::Empty | Directory::Removed(_)) => flags.rejoins,
+        (Start::Apply, Directory::Empty | Directory::Removed(_)) => flags.rejoins && !peers.is_empty(),
         (Start::Resume, Directory::Read { is_corrupt, defect }) => {
             !is_corrupt && (defect.is_none() || flags.is_survivor)
         }
@@ -251,7 +251,7 @@ fn must_join(flags: &Flags, (derived, me): (ClusterId, MemberId), cluster: &Init
 
 /// Joins if any peer lists this member, because a lagging peer may not have applied its addition.
 fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
-    if flags.rejoins {
+    if flags.rejoins && !peers.is_empty() {
         return rejoin(flags, peers);
     }
     let place = peers.iter().find_map(|peer| match peer {
@@ -279,7 +279,7 @@ fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     match reserved.filter(|_| is_new) {
         // A peer that has not responded yet may report that the cluster has already served clients.
         Some((cluster, place)) => (!is_pending(peers)).then(|| Start::Join(cluster.clone(), place.id)),
-        None => (peers.is_empty() || clusters(peers).next().is_some()).then_some(Start::Apply),
+        None => clusters(peers).next().map(|_| Start::Apply),
     }
 }
 

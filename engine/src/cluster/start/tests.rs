@@ -74,6 +74,14 @@ fn rejoining_member_takes_slot_in_unused_restored_cluster() {
 }
 
 #[test]
+fn joining_member_without_peers_is_refused() {
+    for rejoins in [false, true] {
+        let start = decide(&Flags { rejoins, ..flags() }, Directory::Empty, &[]);
+        assert_eq!(start, Some(Start::Refuse(Refusal::Unlisted)), "rejoins: {rejoins}");
+    }
+}
+
+#[test]
 fn strict_bootstrap_does_not_wait_for_removed_member() {
     let (first, later) = (cluster(7, [(1, ""), (2, "")]), cluster(7, [(1, ""), (3, "c")]));
     let flags = Flags { founds: Some((first, ME)), is_strict: true, ..flags() };
