@@ -87,7 +87,14 @@ impl RequestMemory {
         narrow(self.account.limits().queue_bytes).max(512 * KIB)
     }
 
-    /// What they may hold on disk.
+    /// How many calls can wait, beside what their requests hold in memory. It leaves a margin for connections and for requests that
+    /// are moving to disk.
+    pub fn waiting_calls_max(&self) -> usize {
+        let held_bytes = GROWTH_FACTOR * self.unspilled_bytes_max() as u64;
+        narrow(self.account.unreserved_bytes_max().saturating_sub(held_bytes)) / CALL_BYTES * 7 / 8
+    }
+
+    /// What waiting requests may hold on disk.
     pub fn spilled_bytes_max(&self) -> u64 {
         self.account.limits().memory_bytes.saturating_mul(8)
     }

@@ -96,6 +96,11 @@ impl Account {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
+    /// The memory that may be used without a reservation, while no read holds any.
+    pub fn unreserved_bytes_max(&self) -> u64 {
+        Parts::of(self.ledger().capacity_bytes).unreserved_bytes
+    }
+
     /// Whether memory used without a reservation, plus the reservations of reads, leaves enough capacity for
     /// the waiting requests.
     pub fn has_room_for_unreserved(&self) -> bool {

@@ -4,6 +4,7 @@
 //! its trailers follow, and one for every 16 KiB of a large one. Copying the frames costs much less.
 
 use super::bdp_acks::{BDP_ACK, BdpAcks};
+use super::call_limit::CallLimit;
 use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,10 +28,11 @@ struct Inner<S> {
     buffer_bytes_max: usize,
     needs_flush: bool,
     acks: BdpAcks,
+    call_limit: CallLimit,
 }
 
 impl<S> Corked<S> {
-    pub(super) fn new(socket: S, buffer_bytes_max: usize) -> Corked<S> {
+    pub(super) fn new(socket: S, buffer_bytes_max: usize, calls_max: u32) -> Corked<S> {
         let (buffer, acks) = Default::default();
         Corked(Mutex::new(Inner {
             socket,
@@ -39,7 +41,12 @@ impl<S> Corked<S> {
             buffer_bytes_max,
             needs_flush: false,
             acks,
+            call_limit: CallLimit::new(calls_max),
         }))
+    }
+
+    pub(super) fn with_call_limit<T>(&self, change: impl FnOnce(&mut CallLimit) -> T) -> T {
+        change(&mut self.lock().call_limit)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<S>> {
@@ -118,6 +125,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let (inner, size_bytes) = (&mut *self.lock(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
+        if let Some((replaced_bytes, frames)) =
+            pieces.first().and_then(|start| inner.call_limit.rewrite(start))
+        {
+            inner.push(&frames);
+            return Poll::Ready(Ok(replaced_bytes));
+        }
         if pieces.first().is_some_and(|start| inner.acks.holds_back(start, size_bytes)) {
             return Poll::Ready(Ok(BDP_ACK.len()));
         }
@@ -136,6 +149,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let inner = &mut *self.lock();
+        inner.call_limit.note_flush();
         if inner.acks.releases(cx) {
             inner.push(&BDP_ACK);
         }
@@ -161,7 +175,7 @@ mod tests {
     async fn writes_are_buffered_until_uncork() {
         let (socket, mut client) = duplex(100);
         // Like TLS, it holds data until it is flushed.
-        let (corked, mut received) = (Corked::new(BufWriter::new(socket), 100), Vec::new());
+        let (corked, mut received) = (Corked::new(BufWriter::new(socket), 100, u32::MAX), Vec::new());
         for frame in [b"data", b"tail"] {
             (&corked).write_all(frame).await.unwrap();
             (&corked).flush().await.unwrap();
@@ -180,7 +194,7 @@ mod tests {
             buffer_bytes_max in 1..400_usize,
         ) {
             let (socket, mut client) = duplex(socket_bytes);
-            let (corked, mut received) = (Corked::new(socket, buffer_bytes_max), Vec::new());
+            let (corked, mut received) = (Corked::new(socket, buffer_bytes_max, u32::MAX), Vec::new());
             let write = async {
                 for ([first, second, third], ends_turn) in &writes {
                     let mut pieces = Buf::chain(Buf::chain(&first[..], &second[..]), &third[..]);

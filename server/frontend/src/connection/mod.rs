@@ -14,6 +14,7 @@
 mod answer;
 mod bdp_acks;
 mod call;
+mod call_limit;
 mod corked;
 mod gzip;
 mod head;
@@ -80,7 +81,7 @@ pub async fn serve(
     unread: Unread,
     stop: impl Future<Output = ()>,
 ) {
-    let socket = Corked::new(socket, unread.send_buffer_bytes());
+    let socket = Corked::new(socket, unread.send_buffer_bytes(), limits.calls_max);
     let mut driven = pin!(drive(&socket, answers, limits, unread, stop));
     let turns = poll_fn(|cx| match (driven.as_mut().poll(cx), socket.poll_uncork(cx)) {
         (_, Poll::Ready(Err(_))) => Poll::Ready(()),
@@ -91,7 +92,7 @@ pub async fn serve(
 }
 
 async fn drive(
-    socket: impl AsyncRead + AsyncWrite + Unpin,
+    socket: &Corked<impl AsyncRead + AsyncWrite + Unpin>,
     answers: Answers,
     limits: Limits,
     unread: Unread,
@@ -160,7 +161,15 @@ async fn drive(
             }
         }
         let is_wide = window.is_wide(cx, || !unread.is_crowded());
-        if window.resize(&mut connection, unread.next_window_bytes(window.size_bytes(), is_wide)) {
+        let has_new_limit = socket.with_call_limit(|limit| {
+            let others = calls_open.saturating_sub(unread.waiting_calls());
+            limit.update(others, unread.waiting_calls_max(limit.is_lowered()))
+        });
+        if window.resize(
+            &mut connection,
+            unread.next_window_bytes(window.size_bytes(), is_wide),
+            has_new_limit,
+        ) {
             cx.waker().wake_by_ref();
         }
         match idle.as_mut().as_pin_mut() {

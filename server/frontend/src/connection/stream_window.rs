@@ -67,13 +67,19 @@ impl StreamWindow {
         is_needed || self.kept_until.is_some()
     }
 
-    /// Call it after each read from the socket. Returns whether the connection has something to write.
-    pub(super) fn resize<S>(&mut self, connection: &mut Connection<S, Bytes>, size_bytes: u32) -> bool
+    /// Call it after each read from the socket. With `needs_frame`, it also sets an unchanged size. Returns whether the connection has
+    /// something to write.
+    pub(super) fn resize<S>(
+        &mut self,
+        connection: &mut Connection<S, Bytes>,
+        size_bytes: u32,
+        needs_frame: bool,
+    ) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         // h2 rejects a change until the client has acknowledged the previous one, and has no other way to report that.
-        if size_bytes == self.size_bytes && !self.has_shrunk
+        if size_bytes == self.size_bytes && !self.has_shrunk && !needs_frame
             || connection.set_initial_window_size(size_bytes).is_err()
         {
             return false;
@@ -165,7 +171,7 @@ mod tests {
                     frames.release(size_bytes).unwrap();
                     received_bytes += size_bytes;
                 }
-                if received_bytes > 0 && window.resize(&mut connection, 4096) {
+                if received_bytes > 0 && window.resize(&mut connection, 4096, false) {
                     response.get_or_insert_with(|| respond.send_response(http::Response::new(()), false));
                     cx.waker().wake_by_ref();
                 }

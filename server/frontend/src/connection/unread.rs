@@ -1,7 +1,8 @@
 //! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
 use super::limits::{
-    CROWDED_WINDOW_BYTES, IDLE_WINDOW_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES,
+    CROWDED_WINDOW_BYTES, IDLE_WINDOW_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, WAITING_CALLS_MIN,
+    WIDE_WINDOW_BYTES,
 };
 use super::spill::{Spill, Spilled};
 use detcd_codec::request_memory::{CALL_BYTES, ConnectionMemory, RequestMemory, SMALL_BYTES};
@@ -107,6 +108,19 @@ impl Unread {
         self.0.shared.as_ref().map_or(0, |all| all.calls(stage))
     }
 
+    /// The calls that wait for memory, or may do so once their request has arrived.
+    pub(super) fn waiting_calls(&self) -> usize {
+        self.calls(Stage::Opened) + self.calls(Stage::Queued) + self.calls(Stage::Arrived)
+    }
+
+    /// How many waiting calls this connection may have, or `None` if it needs no limit. One that `is_limited` stays so until none waits.
+    pub(super) fn waiting_calls_max(&self, is_limited: bool) -> Option<usize> {
+        let (own, memory, all) = (self.waiting_calls(), self.0.memory.as_ref()?, self.0.shared.as_ref()?);
+        (own >= if is_limited { 1 } else { WAITING_CALLS_MIN }).then(|| {
+            (memory.waiting_calls_max() + own).saturating_sub(all.waiting_calls()).max(WAITING_CALLS_MIN)
+        })
+    }
+
     /// A place on disk for a waiting request, if those in memory have their share.
     pub(super) fn begin_spill(&self) -> Option<Spilled> {
         let memory =
@@ -121,7 +135,8 @@ impl Unread {
 
     /// Whether this connection's socket must not be read for now. One of its calls will wake its task.
     ///
-    /// HTTP/2 cannot hold back a new stream and its first window. If those have used up all memory, the alternative is to reject them.
+    /// This is the last resort, for calls that clients opened before a `call_limit` reached them. If those have used up all memory, the
+    /// alternative is to reject them.
     pub(super) fn pauses_reading(&self) -> bool {
         let frees_memory_unread = self.0.spilling.load(Ordering::Relaxed) > 0
             || self.calls(Stage::Arrived) > 0 && self.calls(Stage::Receiving) == 0;
@@ -258,6 +273,22 @@ mod tests {
         assert!(bulk.pauses_reading() && !other.pauses_reading());
         bulk.update(unread(0), Held { stage: Stage::Receiving, ..unread(0) });
         assert!(!bulk.pauses_reading(), "a request that holds memory must be able to arrive");
+    }
+
+    #[test]
+    fn calls_within_announced_limit_do_not_pause_reading() {
+        let memory = RequestMemory::new(256 << 20);
+        let shared = Unread::within(memory.clone(), None);
+        let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
+        let spilled = Held { stage: Stage::Arrived, ..unread(5) };
+        bulk.update(unread(0), Held { bytes: memory.unspilled_bytes_max(), ..spilled });
+        while bulk.waiting_calls_max(false).is_none_or(|max| bulk.waiting_calls() < max + max / 16) {
+            bulk.update(unread(0), spilled);
+            assert!(!bulk.pauses_reading(), "at {} calls", bulk.waiting_calls());
+        }
+        assert_eq!(other.waiting_calls_max(true), None);
+        other.update(unread(0), spilled);
+        assert_eq!([false, true].map(|is| other.waiting_calls_max(is)), [None, Some(WAITING_CALLS_MIN)]);
     }
 
     #[test]

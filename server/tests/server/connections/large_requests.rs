@@ -4,7 +4,8 @@ use super::http_requests::{address, say};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detcd::pb;
-use detcd_testkit::raw::{Connection, PUT, RANGE, framed, framed_bytes, head};
+use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::raw::{Connection, PUT, RANGE, WATCH, framed, framed_bytes, head};
 use detcd_testkit::{Cluster, PATIENCE, Process, local_range, put};
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
@@ -14,7 +15,7 @@ use std::future::poll_fn;
 use std::io::Write;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const MIB: usize = 1024 * 1024;
 /// About 7 MiB of large requests fit at once.
@@ -118,6 +119,39 @@ async fn blocked_writes_do_not_stall_reads_on_same_connection() {
     followers().for_each(|(_, member)| member.signal(Signal::CONT));
     for end in join_all(calls).await {
         assert_eq!(end.unwrap().code(), Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_streams_continue_beside_more_calls_than_can_wait() {
+    let cluster = Cluster::of_three(&[BUDGET, "--election-timeout=10000"]).await;
+    let leader = cluster.leader().await;
+    let mut connection = Connection::to(&cluster.members[leader]).await;
+    let mut watches = connection.begin(head(WATCH)).await;
+    let create =
+        RequestUnion::CreateRequest(pb::WatchCreateRequest { key: "other".into(), ..Default::default() });
+    let create = framed(&pb::WatchRequest { request_union: Some(create) });
+    let followers = || cluster.members.iter().enumerate().filter(|(place, _)| *place != leader);
+    followers().for_each(|(_, member)| member.signal(Signal::STOP));
+    // About 5,000 of them can wait, and 700 more get memory.
+    let (request, mut calls) = (framed(&put("key/", vec![7; 2000])), Vec::new());
+    for _ in 0..20 {
+        for _ in 0..400 {
+            let (mut connection, request) = (connection.clone(), request.clone());
+            calls.push(tokio::spawn(async move { connection.call(head(PUT), request).await.code() }));
+        }
+        watches.send.send_data(create.clone(), false).unwrap();
+        assert!(watches.message::<pb::WatchResponse>().await.created);
+    }
+    assert!((2000..8000).contains(&connection.calls_max()), "the limit is {}", connection.calls_max());
+    followers().for_each(|(_, member)| member.signal(Signal::CONT));
+    for call in calls {
+        assert_eq!(call.await.unwrap(), Some(0));
+    }
+    let lifted_by = Instant::now() + PATIENCE;
+    while connection.calls_max() != u32::MAX as usize {
+        assert!(lifted_by > Instant::now(), "the limit stays at {}", connection.calls_max());
+        connection.still_serves().await;
     }
 }
 
