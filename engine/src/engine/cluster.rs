@@ -35,7 +35,7 @@ impl Engine {
 
     /// Starts a leadership transfer, replacing any that is in progress. All transfers use this function.
     pub(super) fn transfer_to(&mut self, successor: MemberId) {
-        // I26
+        // I25
         assert!(!successor.is_witness(), "witness {successor} was chosen to lead");
         self.raft.transfer_leader(successor);
     }

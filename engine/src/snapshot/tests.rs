@@ -363,3 +363,19 @@ fn writer_detects_memory_corruption() {
     let found = damage(1).expect("the hash differs");
     assert_eq!((found.revision, found.found), (state.mvcc.revision(), state.mvcc.hash()));
 }
+
+/// The checksums are valid, so only the comparison with the end section can reject these snapshots.
+#[test]
+fn wrong_counts_or_state_hash_are_rejected() {
+    let bytes = write(&small());
+    // The end section has a kind, a length, two counts, the hash and a checksum.
+    let (body, end) = bytes.split_at(bytes.len() - 41);
+    for (at, problem) in [(0, "records expected"), (8, "records expected"), (16, "state hash")] {
+        let (mut changed, mut payload) = (body.to_vec(), end[5..37].to_vec());
+        payload[at] ^= 1;
+        let mut crc = u32::from_le_bytes(*body.last_chunk().expect("a section ends with its checksum"));
+        super::put_section(&mut changed, &mut crc, super::section::END, &payload);
+        let error = read(&changed, 1000).expect_err("the end section is wrong");
+        assert!(error.problem.contains(problem), "{error}");
+    }
+}

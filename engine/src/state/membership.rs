@@ -163,4 +163,25 @@ mod tests {
             assert_eq!(allows(members, &change, false), without_check, "{members:?} {change:?}, not strict");
         }
     }
+
+    #[test]
+    fn first_incarnation_is_permanent() {
+        use crate::ids::Incarnation;
+        use crate::release::Release;
+
+        let (mut state, id) = (cluster(0, 1, 0), MemberId(1));
+        for (incarnation, name, expected) in
+            [(7, "first", "first"), (8, "replaced", "first"), (7, "renamed", "renamed")]
+        {
+            state.set_attributes(&MemberAttributes {
+                id,
+                name: name.to_owned(),
+                client_urls: Vec::new(),
+                incarnation: Incarnation(incarnation),
+                release: Release::THIS,
+            });
+            let member = &state.members[&id];
+            assert_eq!((member.incarnation, member.name.as_str()), (Some(Incarnation(7)), expected));
+        }
+    }
 }

@@ -166,3 +166,29 @@ fn read_index_attempt_numbers_increase() {
     assert!(attempts.len() > 2, "the request should be retried: {attempts:?}");
     assert!(attempts.is_sorted_by(|one, next| one < next), "{attempts:?}");
 }
+
+#[test]
+#[should_panic(expected = "time went back")]
+fn time_must_not_go_back() {
+    let (mut member, _) = started(1);
+    member.step(Time::ZERO, Input::Wake);
+}
+
+#[test]
+fn open_cluster_rejects_replayed_write() {
+    let (mut member, now) = started(1);
+    let put = Request::Put(super::parse::put_request("k", "v", 0, false));
+    member.ask_as(now, false, Caller::replay(), put);
+    let errors = Vec::from_iter(settle(&mut member, now).replies.into_iter().map(|(_, reply)| reply.err()));
+    assert_eq!(errors, [Some(crate::gate::Gate::REJECTION)]);
+}
+
+#[test]
+fn isolation_survives_restart() {
+    let (mut member, now) = started(1);
+    member.engine.as_mut().unwrap().verify(|integrity, _| integrity.isolate("a test says so"));
+    settle(&mut member, now);
+    member.crash(0);
+    member.start(2, now);
+    assert!(member.engine.as_ref().unwrap().evidence().is_isolated);
+}

@@ -181,3 +181,17 @@ fn memory_and_disk_limits_trigger_compaction() {
         assert!((2..370).contains(&cluster.engine(leader).status().compacted_revision));
     }
 }
+
+#[test]
+fn unapplied_operator_alarm_is_not_cleared() {
+    let (mut cluster, [leader, raiser, _]) = cluster(QUOTA_BYTES, false);
+    fill_with_history(&mut cluster, raiser);
+    compact(&mut cluster, leader, 0);
+    assert_eq!(alarms_after(&mut cluster, leader, 59), [raiser]);
+    // The disarm becomes due while the operator's alarm waits for the disks.
+    (1..=3).for_each(|id| cluster.node(id).boot.is_stalled = true);
+    cluster.ask(leader, false, Request::Alarm(AlarmRequest::Activate(no_space(MemberId(raiser)))));
+    cluster.pass(5000, None).unwrap();
+    (1..=3).for_each(|id| cluster.node(id).boot.is_stalled = false);
+    assert_eq!(alarms_after(&mut cluster, leader, 5), [raiser]);
+}

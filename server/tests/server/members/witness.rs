@@ -44,6 +44,7 @@ async fn stale_member_is_not_elected_and_witness_stores_no_data() {
     first.start();
     assert!(until_it_succeeds(second, &format!("get {SECRET}")).await.contains(SECRET));
     await_degraded(second, false).await;
+    assert!(!witness.has_ended(), "{}", witness.log());
     [&mut *first, second, witness].into_iter().for_each(Process::kill);
     assert!(contains(&first.data_dir, SECRET) && !contains(&witness.data_dir, SECRET));
 
