@@ -10,6 +10,7 @@ use detcd_engine::engine::Status;
 use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::ids::{CommandId, MemberId};
 use detcd_engine::membership::Member;
+use detcd_engine::probe;
 use detcd_engine::raft::{LogEntry, LogRecord};
 use detcd_engine::request::{AuthChange, MembershipChange};
 use detcd_proptests::reference::auth::Auth;
@@ -238,6 +239,12 @@ impl Inner {
             if self.removed.contains(&id.member) {
                 continue;
             }
+            let auth = self.states.last();
+            let may_administer = match &caller {
+                Caller::Member => true,
+                Caller::Anonymous => auth.may_administer(None),
+                Caller::User(identity) => auth.may_administer(Some(&identity.name)),
+            };
             let change = match command {
                 Command::Auth(change) => change,
                 Command::Membership(MembershipChange::Remove(member), ..) => {
@@ -248,19 +255,14 @@ impl Inner {
                 Command::AlarmActivate(alarm) => {
                     let is_next = |gate: &Gate| gate.attempt == self.gate.attempt + 1;
                     let wanted = Gate::of_alarm(alarm).filter(is_next);
-                    self.gate = wanted.filter(|_| self.done.insert(id)).unwrap_or(self.gate);
+                    probe!("gate_change_not_permitted", wanted.is_some() && !may_administer);
+                    self.gate =
+                        wanted.filter(|_| self.done.insert(id) && may_administer).unwrap_or(self.gate);
                     continue;
                 }
                 _ => continue,
             };
-            let auth = self.states.last();
-            let is_allowed = match &caller {
-                _ if self.gate.phase == Phase::Closed => false,
-                Caller::Member => true,
-                Caller::Anonymous => auth.may_administer(None),
-                Caller::User(identity) => auth.may_administer(Some(&identity.name)),
-            };
-            if self.done.insert(id) && is_allowed {
+            if self.done.insert(id) && may_administer && self.gate.phase != Phase::Closed {
                 self.states.apply(index, crate::clock::simulated_now(), change);
             }
         }

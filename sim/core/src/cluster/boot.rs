@@ -5,6 +5,7 @@ use super::supervise::{End, Ended};
 use super::{Cluster, Up};
 use crate::check::Promise;
 use crate::clock::SimClock;
+use crate::disk::Machine;
 use crate::network::SimTransport;
 use detcd_engine::probe;
 use detcd_engine::simulation::memory;
@@ -26,6 +27,17 @@ pub(super) struct Process {
     pub(super) seed: u64,
     /// The number of frames that members had sent before it started.
     pub(super) frames: u64,
+}
+
+/// Whether a crash has left both the old WAL segments and the one that replaces them. The product leaves a gap
+/// before the new segment, so that the next start repairs the WAL again.
+fn is_wal_half_replaced(machine: &Machine) -> bool {
+    let names = machine.names(Path::new("/data/member/wal"));
+    let mut numbers = Vec::from_iter(
+        names.iter().filter_map(|name| u64::from_str_radix(name.strip_suffix(".wal")?, 16).ok()),
+    );
+    numbers.sort_unstable();
+    matches!(numbers[..], [.., old, new] if new > old + 1)
 }
 
 impl Cluster {
@@ -56,9 +68,16 @@ impl Cluster {
         let (cluster, disk) = (self.clone(), Arc::new(slot.machine.boot()));
         let frames = self.0.agreement.raft().frames();
         let process = Process { place, boot, clock: clock.clone(), transport, seed, frames };
+        let resumes_wal_replacement = is_wal_half_replaced(&slot.machine);
         node.spawn(async move {
             let end = match Box::pin(cluster.launch(&process, disk)).await {
-                Ok(member) => cluster.live(&process, member, stopped).await,
+                Ok(member) => {
+                    probe!("wal_replacement_resumed", resumes_wal_replacement);
+                    if !resumes_wal_replacement {
+                        cluster.check_repairs(place, &member.handle());
+                    }
+                    cluster.live(&process, member, stopped).await
+                }
                 Err(end) => Some(end),
             };
             end.into_iter().for_each(|end| drop(cluster.0.ends.send(Ended { place, boot, end })));
@@ -74,7 +93,6 @@ impl Cluster {
         stopped: oneshot::Receiver<()>,
     ) -> Option<End> {
         let (place, handle) = (process.place, member.handle());
-        self.check_repairs(place, &handle);
         let damaged = scrub::damage_found(handle.clone(), member.files_at_rest(), self.0.scrub_interval_ms);
         let moved = member.files_at_rest().moved();
         if self.0.network.home_of(handle.member_id()) == Some(place) {

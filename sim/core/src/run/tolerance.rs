@@ -145,7 +145,9 @@ impl Run {
         let holds = owner.filter(|(id, incarnation)| {
             raft.expected_incarnations(*id).iter().all(|known| known == incarnation)
                 && cluster.network().home_of(*id) == Some(place)
-                && (member.is_some() || !machine.is_damaged())
+                // A member that has exited after its removal does not start again, even for a peer that has
+                // forgotten the removal.
+                && (member.is_some() || !machine.is_damaged() && members.iter().any(|it| it.id == *id))
         });
         let registered = members.iter().find(|member| cluster.network().place_of(member) == Some(place));
         Remains {

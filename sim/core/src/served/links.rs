@@ -3,8 +3,10 @@
 use super::{ClientCut, Direction, Served};
 use crate::clock::simulated_now;
 use crate::trace::Trace;
+use detcd_engine::probe;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
+use madsim::task::NodeId;
 use madsim::time::sleep;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -26,8 +28,8 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// The node that each member was last started on.
-    members: BTreeMap<usize, NodeHandle>,
+    /// The nodes that each member was started on. A client learns that an earlier one is gone only once its link is healed.
+    members: BTreeMap<usize, Vec<NodeId>>,
     /// When each cut ends, by client and member: first towards the member, then towards the client.
     cuts: BTreeMap<(usize, usize), [Duration; 2]>,
     /// Set by `heal`. No further cuts are made.
@@ -64,7 +66,7 @@ impl Links {
 
     /// Reapplies a member's cuts after it has started on a new node.
     pub(crate) fn member_moved(&self, member: usize, node: &NodeHandle) {
-        self.lock().members.insert(member, node.clone());
+        self.lock().members.entry(member).or_default().push(node.id());
         for client in 0..self.0.clients.len() {
             self.apply(client, member);
         }
@@ -122,14 +124,16 @@ impl Links {
         });
     }
 
-    /// Cuts or heals the link between a client and a member's current node.
+    /// Cuts or heals the link between a client and a member's nodes.
     fn apply(&self, client: usize, member: usize) {
         let state = self.lock();
-        let Some(machine) = state.members.get(&member) else { return };
+        let Some(machines) = state.members.get(&member) else { return };
         let [there, back] = state.cuts.get(&(client, member)).copied().unwrap_or_default();
         let (network, now) = (NetSim::current(), simulated_now());
         let client = self.0.clients[client].id();
-        for (from, to, until) in [(client, machine.id(), there), (machine.id(), client, back)] {
+        probe!("member_restarted_behind_client_cut", machines.len() > 1 && now < back);
+        let links = machines.iter().flat_map(|machine| [(client, *machine, there), (*machine, client, back)]);
+        for (from, to, until) in links {
             if now < until {
                 network.clog_link(from, to);
             } else {

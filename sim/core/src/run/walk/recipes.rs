@@ -4,11 +4,12 @@
 use super::store::LONG_TTL_SECS;
 use super::{Walk, require_equal};
 use crate::check::Promise;
+use crate::clock::simulated_now;
 use crate::nemesis;
 use crate::plan::Fault;
 use crate::workload::keys::prefix;
 use bytes::Bytes;
-use detcd_engine::request::{LeaseGrantRequest, LeaseId, RangeRequest, Request, Response};
+use detcd_engine::request::{LeaseGrantRequest, LeaseId, RangeRequest, Request, RequestError, Response};
 use futures_util::FutureExt;
 use futures_util::future::{try_join, try_join_all};
 use madsim::time::{sleep, timeout};
@@ -97,11 +98,12 @@ impl Walk {
         may_be_lost: bool,
     ) -> Result<(), String> {
         let member = self.run.cluster.handle(place).expect("it is present");
-        let acquired = match recipes::lock(&member, "walk".into(), lease).await {
-            Ok(acquired) => acquired,
-            Err(Refusal::SessionExpired) if may_be_lost => return Ok(()),
-            Err(error) => return Err(Promise::Model.broken(format!("Lock failed: {error}"))),
-        };
+        let acquired =
+            match self.repeat_if_skipped(place, || recipes::lock(&member, "walk".into(), lease)).await {
+                Ok(acquired) => acquired,
+                Err(Refusal::SessionExpired) if may_be_lost => return Ok(()),
+                Err(error) => return Err(Promise::Model.broken(format!("Lock failed: {error}"))),
+            };
         let queue =
             RangeRequest { revision: acquired.reached.revision, ..RangeRequest::of(prefix(b"walk/")) };
         let reply = self.send_valid(place, Request::Range(queue)).await?;
@@ -117,6 +119,26 @@ impl Walk {
     async fn unlock(&self, place: usize, key: Bytes) -> Result<(), String> {
         let member = self.run.cluster.handle(place).expect("it is present");
         let failed = |error| Promise::Model.broken(format!("Unlock failed: {error}"));
-        recipes::unlock(&member, key).await.map(drop).map_err(failed)
+        self.repeat_if_skipped(place, || recipes::unlock(&member, key.clone()))
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// Repeats a call whose entry a paused member has skipped with a snapshot. The member cannot know the outcome, and
+    /// reports a timeout before one is due.
+    async fn repeat_if_skipped<T, F>(&self, place: usize, call: impl Fn() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let timeout = Duration::from_millis(self.run.swarm.knobs_of(place).request_timeout_ms);
+        loop {
+            let (sent_at, result) = (simulated_now(), call().await);
+            // Half, because the member's clock may be fast.
+            let is_early = simulated_now() < sent_at + timeout / 2;
+            if !is_early || result.as_ref().err() != Some(&RequestError::Timeout.into()) {
+                return result;
+            }
+        }
     }
 }
