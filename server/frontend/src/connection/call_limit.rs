@@ -1,10 +1,12 @@
-//! Asks a client to hold back further calls while thousands of its calls wait for memory.
+//! Asks a client to hold back the calls that would find no memory to wait in.
 //!
 //! Each waiting call takes memory that flow control cannot withhold. If the client keeps the excess, its socket can still be read,
 //! so its open watches and keepalive streams continue.
 //!
 //! h2 cannot change `SETTINGS_MAX_CONCURRENT_STREAMS`, and rejects the acknowledgement of a frame that it did not send. The limit
 //! is therefore appended to the frame with which h2 sets the stream window. h2 does not enforce it, so no call is refused.
+
+use super::limits::LIMITED_CALLS_MIN;
 
 const FRAME_HEADER_BYTES: usize = 9;
 /// The header of a SETTINGS frame with one setting, and the identifier of `SETTINGS_INITIAL_WINDOW_SIZE`.
@@ -18,28 +20,43 @@ pub(super) struct CallLimit {
     configured: u32,
     announced: u32,
     wanted: u32,
+    /// The calls that did not wait when the limit was last computed, which takes locks. `None` while there is no limit.
+    others: Option<usize>,
     is_after_flush: bool,
 }
 
 impl CallLimit {
     /// The connection's first SETTINGS frame has announced `configured`.
     pub(super) fn new(configured: u32) -> CallLimit {
-        CallLimit { configured, announced: configured, wanted: configured, is_after_flush: false }
+        CallLimit {
+            configured,
+            announced: configured,
+            wanted: configured,
+            others: None,
+            is_after_flush: false,
+        }
     }
 
-    pub(super) fn is_lowered(&self) -> bool {
-        self.announced < self.configured
-    }
-
-    /// `waiting_max` of the connection's calls may wait, beside `others` that do not. `None` lifts the limit. Returns whether the
-    /// caller must make h2 set the stream window.
-    pub(super) fn update(&mut self, others: usize, waiting_max: Option<usize>) -> bool {
-        let limit = waiting_max.and_then(|waiting_max| u32::try_from(others + waiting_max).ok());
-        let limit = limit.unwrap_or(u32::MAX).min(self.configured);
-        // Otherwise every call that ends would cause a frame.
-        let tolerance = waiting_max.unwrap_or(0) / 16;
-        self.wanted =
-            if limit.abs_diff(self.announced) as usize > tolerance { limit } else { self.announced };
+    /// Of the connection's `open` calls, `waiting` wait for memory, and `waiting_max` may. Returns whether the caller must make h2
+    /// set the stream window.
+    pub(super) fn update(
+        &mut self,
+        open: usize,
+        waiting: usize,
+        waiting_max: impl FnOnce() -> Option<usize>,
+    ) -> bool {
+        let others = open.saturating_sub(waiting);
+        if open < LIMITED_CALLS_MIN / 2 {
+            (self.wanted, self.others) = (self.configured, None);
+        } else if self.others.map_or(open >= LIMITED_CALLS_MIN, |last| {
+            waiting > 0 || last.abs_diff(others) >= LIMITED_CALLS_MIN
+        }) && let Some(waiting_max) = waiting_max()
+        {
+            let limit = u32::try_from(others + waiting_max).unwrap_or(u32::MAX).min(self.configured);
+            // Otherwise every call that ends would cause a frame.
+            let is_due = limit.abs_diff(self.announced) as usize > waiting_max / 16;
+            (self.wanted, self.others) = (if is_due { limit } else { self.announced }, Some(others));
+        }
         self.wanted != self.announced
     }
 
@@ -84,7 +101,7 @@ mod tests {
         let limit = &mut CallLimit::new(u32::MAX);
         let data = [&[0, 0, 15, 0, 0, 0, 0, 0, 1], &WINDOW_FRAME[..]].concat();
         assert_eq!(after_flush(limit, &WINDOW_FRAME), None, "no limit is wanted");
-        assert!(limit.update(2, Some(256)));
+        assert!(limit.update(100, 98, || Some(256)));
         assert_eq!(limit.rewrite(&WINDOW_FRAME), None, "the rest of a value, after a partial write");
         for length in 0..=data.len() {
             assert_eq!(after_flush(limit, &data[..length]), None);
@@ -95,21 +112,21 @@ mod tests {
     }
 
     #[test]
-    fn limit_follows_large_changes_up_to_configured_value() {
+    fn limit_follows_calls_that_do_not_wait() {
         let limit = &mut CallLimit::new(5000);
-        let mut announce = |others, waiting_max| {
-            let is_needed = limit.update(others, waiting_max);
+        for (open, waiting, expected) in [
+            (63, 63, 5000),
+            (64, 64, 1600),
+            (1600, 1500, 1600),
+            (1600, 1499, 1701),
+            (1600, 0, 3200),
+            (9000, 0, 5000),
+            (32, 0, 1632),
+            (31, 0, 5000),
+        ] {
+            let is_needed = limit.update(open, waiting, || Some(1600));
             assert_eq!(after_flush(limit, &WINDOW_FRAME).is_some(), is_needed);
-            limit.announced
-        };
-        let steps = [
-            (0, Some(1600)),
-            (100, Some(1600)),
-            (101, Some(1600)),
-            (9000, Some(1600)),
-            (0, Some(1600)),
-            (0, None),
-        ];
-        assert_eq!(steps.map(|(others, max)| announce(others, max)), [1600, 1600, 1701, 5000, 1600, 5000]);
+            assert_eq!(limit.announced, expected, "{waiting} of {open} calls wait");
+        }
     }
 }

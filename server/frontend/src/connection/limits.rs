@@ -56,8 +56,10 @@ pub(super) const WIDE_WINDOW_BYTES: u32 = 1024 * 1024;
 pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(2);
 /// The least, for a connection whose requests wait for memory.
 pub(super) const CROWDED_WINDOW_BYTES: u32 = 4 * 1024;
-/// A connection may always have this many calls that wait for memory. With more, it gets a `call_limit`. That must be early,
-/// because a client goes on opening calls until the limit reaches it.
+/// A connection with this many open calls gets a `call_limit`, until half of them have ended. That must be early, because a
+/// client goes on opening calls until the limit reaches it.
+pub(super) const LIMITED_CALLS_MIN: usize = 64;
+/// The limit always lets this many calls wait for memory, whatever other connections hold.
 pub(super) const WAITING_CALLS_MIN: usize = 1024;
 /// HTTP/2's largest: what a connection may hold is counted by us (`Unread`), so that one call which
 /// does not read cannot keep the others from being sent.

@@ -38,6 +38,8 @@ use crate::http::Site;
 use crate::services::Services;
 use bytes::Bytes;
 use corked::Corked;
+use detcd_member::clock::{Clock, RealClock};
+use detcd_member::line_limit::LineLimit;
 use detcd_telemetry::audit_log;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
@@ -52,7 +54,7 @@ use paced::{Paced, Turn};
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use stream_window::StreamWindow;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -139,6 +141,7 @@ async fn drive(
                 break;
             }
             if unread.pauses_reading() {
+                log_pause(answers.remote);
                 turn.skip();
             } else {
                 turn.begin();
@@ -162,8 +165,7 @@ async fn drive(
         }
         let is_wide = window.is_wide(cx, || !unread.is_crowded());
         let has_new_limit = socket.with_call_limit(|limit| {
-            let others = calls_open.saturating_sub(unread.waiting_calls());
-            limit.update(others, unread.waiting_calls_max(limit.is_lowered()))
+            limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max())
         });
         if window.resize(
             &mut connection,
@@ -178,6 +180,18 @@ async fn drive(
         }
     })
     .await;
+}
+
+fn log_pause(remote: Option<SocketAddr>) {
+    static LINES: LazyLock<(RealClock, LineLimit)> = LazyLock::new(|| (RealClock::start(), LineLimit::new()));
+    if LINES.1.due(LINES.0.now()).is_some() {
+        tracing::warn!(
+            remote_addr = remote.map(|remote| remote.to_string()).unwrap_or_default(),
+            hint =
+                "its lease renewals wait too; set --max-concurrent-streams, or raise --memory-budget-bytes",
+            "paused reading a connection whose waiting calls have used up their memory"
+        );
+    }
 }
 
 enum Ended {

@@ -113,12 +113,14 @@ impl Unread {
         self.calls(Stage::Opened) + self.calls(Stage::Queued) + self.calls(Stage::Arrived)
     }
 
-    /// How many waiting calls this connection may have, or `None` if it needs no limit. One that `is_limited` stays so until none waits.
-    pub(super) fn waiting_calls_max(&self, is_limited: bool) -> Option<usize> {
-        let (own, memory, all) = (self.waiting_calls(), self.0.memory.as_ref()?, self.0.shared.as_ref()?);
-        (own >= if is_limited { 1 } else { WAITING_CALLS_MIN }).then(|| {
-            (memory.waiting_calls_max() + own).saturating_sub(all.waiting_calls()).max(WAITING_CALLS_MIN)
-        })
+    /// How many waiting calls this connection may have. `None` for a peer.
+    pub(super) fn waiting_calls_max(&self) -> Option<usize> {
+        let (memory, all) = (self.0.memory.as_ref()?, self.0.shared.as_ref()?);
+        Some(
+            (memory.waiting_calls_max() + self.waiting_calls())
+                .saturating_sub(all.waiting_calls())
+                .max(WAITING_CALLS_MIN),
+        )
     }
 
     /// A place on disk for a waiting request, if those in memory have their share.
@@ -282,13 +284,11 @@ mod tests {
         let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
         let spilled = Held { stage: Stage::Arrived, ..unread(5) };
         bulk.update(unread(0), Held { bytes: memory.unspilled_bytes_max(), ..spilled });
-        while bulk.waiting_calls_max(false).is_none_or(|max| bulk.waiting_calls() < max + max / 16) {
+        while bulk.waiting_calls() < bulk.waiting_calls_max().unwrap() * 17 / 16 {
             bulk.update(unread(0), spilled);
             assert!(!bulk.pauses_reading(), "at {} calls", bulk.waiting_calls());
         }
-        assert_eq!(other.waiting_calls_max(true), None);
-        other.update(unread(0), spilled);
-        assert_eq!([false, true].map(|is| other.waiting_calls_max(is)), [None, Some(WAITING_CALLS_MIN)]);
+        assert_eq!(other.waiting_calls_max(), Some(WAITING_CALLS_MIN));
     }
 
     #[test]
