@@ -45,13 +45,14 @@ pub async fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> 
     connect_any(&resolve(address, None, deadline).await?, None, deadline).await
 }
 
-/// The addresses of `host:port` that are in the address family of `from`. There is at least one.
+/// The addresses of `host:port` that are in the address family of `from`. There is at least one. A failed lookup is `NotFound`.
 pub(crate) async fn resolve(
     address: &str,
     from: Option<IpAddr>,
     deadline: Deadline,
 ) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses: Vec<SocketAddr> = deadline.limit("DNS lookup", lookup_host(address)).await??.collect();
+    let found = deadline.limit("DNS lookup", lookup_host(address)).await?;
+    let mut addresses = Vec::from_iter(found.map_err(|error| io::Error::new(ErrorKind::NotFound, error))?);
     addresses.retain(|address| from.is_none_or(|from| from.is_ipv4() == address.is_ipv4()));
     if addresses.is_empty() {
         let from = from.map_or_else(|| "this host".to_owned(), |from| from.to_string());

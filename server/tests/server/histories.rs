@@ -278,9 +278,18 @@ async fn clone_cannot_form_quorum_with_minority() {
     sleep(Duration::from_secs(5)).await;
     [&*leader, original].iter().for_each(|member| member.signal(Signal::STOP));
     twin.start();
-    twin.has_logged("is an older copy of the one that last ran").await;
-    let written = timeout(Duration::from_secs(5), cut_off.kv().put(put("k", ""))).await;
-    assert!(!written.is_ok_and(|response| response.is_ok()));
+    // At its second start, the copy has had more starts than the original, like a member that has moved.
+    for (start, reason) in
+        [(1, "is an older copy of the one that last ran"), (2, "could form a quorum with the voters")]
+    {
+        if start == 2 {
+            twin.kill();
+            twin.start();
+        }
+        twin.has_logged(reason).await;
+        let written = timeout(Duration::from_secs(5), cut_off.kv().put(put("k", ""))).await;
+        assert!(!written.is_ok_and(|response| response.is_ok()), "{reason}");
+    }
     [&*leader, original].iter().for_each(|member| member.signal(Signal::CONT));
     assert!(!twin.ended().await.success() && twin.log().contains("it is a copy"));
     write(original, "other").await;

@@ -34,6 +34,7 @@ struct Known {
     /// longer have them.
     own: Vec<String>,
     others: BTreeMap<MemberId, Vec<String>>,
+    voters: Vec<MemberId>,
     non_members: VecDeque<(MemberId, Vec<String>)>,
     incoming: BTreeMap<MemberId, Incoming>,
     identities: Identities,
@@ -78,6 +79,7 @@ impl Addresses {
         let mut others: BTreeMap<_, _> =
             members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
         known.identities = Identities::of(members);
+        known.voters = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
         known.own = others.remove(&self.me).unwrap_or(take(&mut known.own));
         let mut left = std::mem::replace(&mut known.others, others);
         left.retain(|id, _| !known.others.contains_key(id));
@@ -197,6 +199,15 @@ impl Addresses {
         }
     }
 
+    /// Whether the voters that have never responded to this process are a quorum together with another process of
+    /// this member. Any other voter would report that process.
+    pub(super) fn unreached_voters_are_quorum(&self) -> bool {
+        let Known { voters, incoming, .. } = &*self.lock();
+        let has_responded = |id: &MemberId| incoming.get(id).is_some_and(|it| it.sighting.answered_ping > 0);
+        let unreached = voters.iter().filter(|id| **id != self.me && !has_responded(id)).count();
+        voters.contains(&self.me) && unreached > 0 && unreached + 1 > voters.len() / 2
+    }
+
     /// Returns once the member has pinged this one since the previous call.
     pub(super) async fn next_ping(&self, id: MemberId) {
         let pinged = self.lock().incoming(id).map(|incoming| Arc::clone(&incoming.pinged));
@@ -277,6 +288,18 @@ pub(super) mod tests {
         addresses.set_members(&listed(&[1, 2]));
         assert_eq!((addresses.others(), addresses.is_other(MemberId(3))), (1, false));
         assert_eq!(addresses.of_non_member(MemberId(3)), Some(url(3)));
+    }
+
+    #[test]
+    fn unreached_voters_are_quorum_until_enough_respond() {
+        for (voters, needed) in [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3)] {
+            let addresses = of(&Vec::from_iter(1..=voters));
+            for id in (2..2 + needed).map(MemberId) {
+                assert!(addresses.unreached_voters_are_quorum(), "{voters} voters, before {id}");
+                addresses.note_ping_response(id, addresses.count_ping(id), None);
+            }
+            assert!(!addresses.unreached_voters_are_quorum(), "{voters} voters");
+        }
     }
 
     #[test]

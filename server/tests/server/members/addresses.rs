@@ -44,6 +44,18 @@ async fn moved_member_serves_and_updates_its_address() {
 }
 
 #[tokio::test]
+async fn moved_member_restores_quorum_if_its_old_address_is_vacant() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    cluster.agreed().await;
+    cluster.members[1].kill();
+    let moved = &mut cluster.members[2];
+    moved.kill();
+    moved.add_flag(&format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()));
+    moved.start();
+    eventually("a write", || async { cluster.members[0].kv().put(put("a", "1")).await.ok() }).await;
+}
+
+#[tokio::test]
 async fn public_ids_do_not_grant_access_to_peer_messages() {
     let mut cluster = Cluster::of_three(&[]).await;
     let callee = cluster.agreed().await;

@@ -87,8 +87,8 @@ pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> R
                     while let Some(message) = frames.message().await? {
                         // I36: check that this process is not a copy. The peer cannot distinguish a member
                         // that has moved from a copy of an unreachable member.
-                        if !std::mem::replace(&mut is_checked, true) && prober.may_be_copy(&channel).await {
-                            return std::future::pending().await;
+                        if !std::mem::replace(&mut is_checked, true) {
+                            prober.wait_while_copy(&channel).await;
                         }
                         let admit = |start: &_, length| inbox.check_frame_length(start, length);
                         let Some(Frame { frame, .. }) = parts.push(message, admit)? else { continue };

@@ -27,6 +27,15 @@ const PADDED_EVERY: u64 = 4;
 /// The delays between the redials after a peer closed its connection. An exiting process closes its sockets
 /// one by one, so its listener and its subscription can outlast the connection.
 const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
+/// The errors which show that no process is at a URL. After any other, it may be behind a partition.
+const VACANT_URL: [ErrorKind; 2] = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
+
+const IS_SECOND_PROCESS: &str = "another process with this member's identity responds at its peer URLs";
+const IS_UNCHECKED: &str = "the peer has not said what it last saw at this member's peer URLs; asking again";
+const IS_OLDER_COPY: &str = "this data directory is an older copy of the one that last ran at this member's peer URLs, so it \
+     takes no part; if that one is gone, run `detcd ctl member update`";
+const MAY_BE_PARTITIONED: &str = "this member's peer URLs are silent, and a process there could form a quorum with the voters that \
+     this one cannot reach, so it takes no part; start those voters, or make the URLs reach this process";
 
 #[doc(hidden)]
 #[tonic::async_trait]
@@ -130,28 +139,38 @@ impl Prober {
         }
     }
 
-    /// I36: whether this process may be a copy, which must not use the fallback connection on this `channel`.
-    pub(super) async fn may_be_copy(&self, channel: &Channel) -> bool {
-        let identity = &self.inbox.identity;
-        if let Some(registered) = self.ping_own_urls().await {
-            return identity.yields_to(registered.process);
+    /// I36: waits while this process may be a copy, which must not use the fallback connection on this `channel`.
+    /// The original may be partitioned or permanently gone, so a copy does not exit here.
+    pub(super) async fn wait_while_copy(&self, channel: &Channel) {
+        let (clock, mut logged) = (&self.inbox.clock, None);
+        while let Some(doubt) = self.doubt(channel).await {
+            if logged.replace(doubt) != Some(doubt) {
+                warn!(remote_peer_id = %self.peer, "{doubt}");
+            }
+            clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;
         }
-        // The original may be partitioned or permanently gone, so a copy does not exit here. It waits until
-        // the peer can dial it.
-        let response = self.ping(channel, &[], self.dialer.response_timeout()).await.ok();
-        let last_seen = response.and_then(|response| response.sighting?.process);
-        let has_branched = last_seen.is_some_and(|process| identity.has_branched_from(process));
-        if has_branched {
-            warn!(
-                remote_peer_id = %self.peer,
-                "this data directory is an older copy of the one that last ran at this member's peer URLs, so it takes no part; if that \
-                 one is gone, run `detcd ctl member update`"
-            );
-        }
-        has_branched
     }
 
-    async fn ping_own_urls(&self) -> Option<PingResponse> {
+    /// Returns why another process may have this member's vote.
+    async fn doubt(&self, channel: &Channel) -> Option<&'static str> {
+        let PeerInbox { identity, addresses, .. } = &self.inbox;
+        let is_vacant = match self.ping_own_urls().await {
+            Ok(registered) => return identity.yields_to(registered.process).then_some(IS_SECOND_PROCESS),
+            Err(errors) => errors.iter().all(|error| VACANT_URL.contains(&error.kind())),
+        };
+        let Ok(response) = self.ping(channel, &[], self.dialer.response_timeout()).await else {
+            return Some(IS_UNCHECKED);
+        };
+        // A member that has never been reachable at its URLs depends on the fallback connection.
+        let last_seen =
+            response.sighting?.process.filter(|process| identity.shares_identity_with(*process))?;
+        if identity.has_branched_from(last_seen) {
+            return Some(IS_OLDER_COPY);
+        }
+        (!is_vacant && addresses.unreached_voters_are_quorum()).then_some(MAY_BE_PARTITIONED)
+    }
+
+    async fn ping_own_urls(&self) -> Result<PingResponse, Vec<io::Error>> {
         let (inbox, timeout) = (&self.inbox, self.dialer.response_timeout());
         let own = Prober { peer: inbox.me, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) };
         let (own, urls) = (&own, inbox.addresses.own());
@@ -159,8 +178,8 @@ impl Prober {
         let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         tokio::select! {
             biased;
-            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => response.ok(),
-            () = inbox.clock.sleep_until(deadline) => None,
+            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => response,
+            () = inbox.clock.sleep_until(deadline) => Err(vec![ErrorKind::TimedOut.into()]),
         }
     }
 
