@@ -2,6 +2,8 @@
 
 use crate::clock::{BoxFuture, Stopwatch};
 use crate::disk::{DirLock, closed};
+use futures_util::FutureExt;
+use futures_util::future::Shared;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
@@ -11,36 +13,39 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Shared by all operations that are queued or in flight. Dropping the last reference releases the directory
 /// lock, and then notifies `close`.
-#[derive(Debug, Default)]
-struct InUse(OnceLock<(DirLock, oneshot::Sender<()>)>);
+#[derive(Debug)]
+struct InUse {
+    lock: OnceLock<DirLock>,
+    _on_release: oneshot::Sender<()>,
+}
 
-/// Tracks operations in flight. `None` after the disk is closed.
+/// Tracks operations in flight.
 #[derive(Clone, Debug)]
-pub(super) struct Usage(Arc<Mutex<Option<Arc<InUse>>>>);
+pub(super) struct Usage {
+    /// `None` after the disk is closed.
+    in_use: Arc<Mutex<Option<Arc<InUse>>>>,
+    released: Shared<oneshot::Receiver<()>>,
+}
 
 impl Usage {
     pub(super) fn new() -> Usage {
-        Usage(Arc::new(Mutex::new(Some(Arc::default()))))
+        let (sender, released) = oneshot::channel();
+        let in_use = Arc::new(InUse { lock: OnceLock::new(), _on_release: sender });
+        Usage { in_use: Arc::new(Mutex::new(Some(in_use))), released: released.shared() }
     }
 
     fn begin(&self) -> Option<Arc<InUse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.in_use.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Rejects new operations, and releases `lock` after the last one in flight.
+    /// Rejects new operations, and releases `lock` after the last one in flight. A later call drops its own
+    /// `lock` at once, but waits for the same release.
     pub(super) fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
-        // The disk is already closed, so there is nothing to wait for.
-        let Some(last_use) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() else {
-            drop(lock);
-            return Box::pin(std::future::ready(()));
-        };
-        let (sender, released) = oneshot::channel();
-        last_use.0.set((lock, sender)).expect("only the first call gets here");
-        drop(last_use);
-        Box::pin(async move {
-            // The sender signals completion by being dropped.
-            let _ = released.await;
-        })
+        let last_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(last_use) = last_use {
+            last_use.lock.set(lock).expect("only the first call gets here");
+        }
+        Box::pin(self.released.clone().map(drop))
     }
 }
 
@@ -109,5 +114,21 @@ impl Worker {
             queued.map_err(|_| gone())?;
             answered.await.unwrap_or_else(|_| Err(gone()))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_close_waits_for_operations_in_flight() {
+        let (usage, lock) = (Usage::new(), Arc::new(()));
+        let operation = usage.begin();
+        drop(usage.close(Box::new(Arc::clone(&lock))));
+        let mut second = usage.close(Box::new(()));
+        assert!((&mut second).now_or_never().is_none() && Arc::strong_count(&lock) == 2);
+        drop(operation);
+        assert!(second.now_or_never().is_some() && Arc::strong_count(&lock) == 1);
     }
 }
