@@ -58,7 +58,7 @@ const ENGINE: &[Layer] = &[
     ("interface", "ids txn state raft cluster storage input effects"),
     (
         "engine",
-        "simulation time random ids codec key_range release membership replacement config mvcc request lease auth command gate txn state raft history cluster peer_message snapshot storage wal watch input effects interface",
+        "simulation time random ids codec key_range release membership replacement config mvcc request lease auth command gate dedup_window txn state raft history cluster peer_message snapshot storage wal watch input effects interface",
     ),
     ("survivor", "ids codec key_range release membership replacement state engine"),
     (
