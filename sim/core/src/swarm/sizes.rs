@@ -116,7 +116,7 @@ impl SizeGroup {
                 (T::RevisionPassVersions, 4),
                 (T::BackupMessageBytes, 1024),
             ],
-            SizeGroup::WatchStreams => &[(T::WatchFragmentBytes, 256), (T::WatchDrainedBytes, 1024)],
+            SizeGroup::WatchStreams => &[(T::WatchFragmentBytes, 256), (T::WatchDrainedBytes, 64)],
             SizeGroup::WatchBatches => &[
                 (T::WatchWindowRecords, 16),
                 (T::WatchWindowBytes, 2048),
