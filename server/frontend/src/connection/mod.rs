@@ -55,7 +55,7 @@ use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use stream_window::StreamWindow;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -163,23 +163,32 @@ async fn drive(
                 break;
             }
         }
-        let is_wide = window.is_wide(cx, || !unread.is_crowded());
-        let has_new_limit = socket.with_call_limit(|limit| {
-            limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max())
-        });
-        if window.resize(
-            &mut connection,
-            unread.next_window_bytes(window.size_bytes(), is_wide),
-            has_new_limit,
-        ) {
-            cx.waker().wake_by_ref();
-        }
+        adjust_limits(cx, socket, &mut connection, &mut window, &unread, calls_open);
         match idle.as_mut().as_pin_mut() {
             Some(sleep) if calls_open == 0 => sleep.poll(cx),
             _ => Poll::Pending,
         }
     })
     .await;
+}
+
+/// Tells the client how much it may send on each stream, and how many calls it may open.
+fn adjust_limits(
+    cx: &mut Context<'_>,
+    socket: &Corked<impl Sized>,
+    connection: &mut h2::server::Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
+    window: &mut StreamWindow,
+    unread: &Unread,
+    calls_open: usize,
+) {
+    let is_wide = window.is_wide(cx, || !unread.is_crowded());
+    let size_bytes = unread.next_window_bytes(window.size_bytes(), is_wide);
+    let has_new_limit = socket.with_call_limit(|limit| {
+        limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max())
+    });
+    if window.resize(connection, size_bytes, has_new_limit) {
+        cx.waker().wake_by_ref();
+    }
 }
 
 fn log_pause(remote: Option<SocketAddr>) {
