@@ -116,7 +116,8 @@ impl CheckpointTask {
         let urgency = Urgency { is_disk_full, corrupt_files: self.store.damage.files() };
         let is_due = |state: &StateView| rewrites_index || is_cleanup_due(&self.store, state, &urgency);
         let Some(state) = state.filter(is_due) else {
-            // Report this first, so that the next checkpoint may run a cleanup.
+            // Report the end of the cleanup before the checkpoint's result, so that the next checkpoint may
+            // run a cleanup.
             self.report(StorageEvent::CleanupEnded);
             self.report(input);
             return Ok(());

@@ -238,7 +238,8 @@ impl MemberHandle {
         }
     }
 
-    /// Whether the state is known to be that of a new cluster.
+    /// Whether the cluster is unused: no key was written, auth is unchanged, there are no leases, and it was
+    /// not just restored. Returns `false` if the member has stopped.
     #[doc(hidden)]
     pub async fn is_unused(&self) -> bool {
         self.state().await.is_ok_and(|state| state.is_unused())
@@ -444,9 +445,9 @@ impl MemberHandle {
 
     /// Waits until this member is ready for clients. Returns false if it stops first.
     ///
-    /// Ready means that the cluster has its attributes, and that it has applied every acknowledged write, so
-    /// that serializable reads are not stale after a restart. etcd gets the same effect from an entry that it
-    /// proposes at startup.
+    /// Ready means that the member has published its attributes to the cluster and has applied every
+    /// acknowledged write, so that serializable reads are not stale after a restart. etcd gets the same
+    /// effect from an entry that it proposes at startup.
     pub async fn serves(&self) -> bool {
         let of_the_process = self.on_behalf_of(Proof::OfTheProcess);
         while self.reaches(|status| status.is_ready || self.health().has_conflict).await {

@@ -96,7 +96,7 @@ impl Account {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
-    /// The memory that may be used without a reservation, while no read holds any.
+    /// The limit on memory used without a reservation, assuming that no read holds a reservation.
     pub fn unreserved_bytes_max(&self) -> u64 {
         Parts::of(self.ledger().capacity_bytes).unreserved_bytes
     }

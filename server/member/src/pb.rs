@@ -26,7 +26,8 @@ pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
 
-/// Messages and service of package `detcdpb`, detcd's own. Not part of the stable Rust API.
+/// Messages and service of package `detcdpb`, detcd's extensions to etcd's API. Not part of the stable Rust
+/// API.
 #[doc(hidden)]
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
 pub mod detcdpb {

@@ -1,4 +1,4 @@
-//! The read path: everything between a view and the bytes that a client gets.
+//! The read path, which turns a view of the state into an encoded response.
 //!
 //! ```text
 //!   Read ─▶ evaluate ─▶ records, or a scan ─┐             ┌─▶ a small response, loaded whole
@@ -9,7 +9,7 @@
 //! `evaluate` finds the records, on the client's task if they are few and otherwise on the reader threads.
 //! The records are stubs (their values are not loaded), like those in the engine's write replies and watch
 //! events. `load` is the only place that loads values for clients, and owns the memory limit and the cache
-//! policy. RangeStream has messages of its own, in `range_chunks`.
+//! policy. `range_chunks` builds the messages of RangeStream.
 
 mod error;
 mod evaluate;

@@ -81,7 +81,7 @@ impl TakeOver {
         (state.urls, state.addresses) = (urls, addresses);
     }
 
-    /// The values of the last call to `report`.
+    /// Returns the URLs and the address state last passed to `report`.
     pub(crate) fn reported(&self) -> (Vec<String>, Addresses) {
         let state = self.state();
         (state.urls.clone(), state.addresses.clone())

@@ -52,8 +52,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// Draws the case for a seed. In one of twelve, clients stop before the faults end, to test an idle
-    /// cluster.
+    /// Draws the case for a seed. In about one case in twelve, clients stop before the faults end, to test an
+    /// idle cluster.
     pub fn draw(seed: u64) -> Case {
         let swarm = Swarm::draw(Seed(seed));
         let mut stream = Seed(seed).stream("case/calls");

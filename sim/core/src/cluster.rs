@@ -127,7 +127,7 @@ struct Slot {
     ids: Vec<MemberId>,
     /// How many members an operator has added here.
     generation: u32,
-    /// How often an operator has changed the member's peer URL.
+    /// The number of times that an operator has changed the member's peer URL.
     moves: u32,
     /// The last boot that ended with a clean stop.
     stopped_boot: u32,
@@ -185,7 +185,7 @@ struct Up {
     clock: SimClock,
     /// The process is reporting to the other initial members that it has no data.
     is_announcing: bool,
-    /// The owner of the directory when it was opened. Its files may be corrupted later.
+    /// The directory's owner, recorded when it was opened because a fault may corrupt its files later.
     owner: Option<(MemberId, Incarnation)>,
     /// Set once the member has started.
     member: Option<MemberHandle>,

@@ -93,7 +93,7 @@ struct State {
     faults: DiskFaults,
     /// The files that have been corrupted.
     damaged: Vec<PathBuf>,
-    /// Temporary files from which a snapshot was checked in this boot.
+    /// The temporary snapshot paths that have already been checked in this boot.
     checked_snapshots: BTreeSet<PathBuf>,
 }
 
@@ -223,9 +223,9 @@ impl Machine {
         state.faults.ends();
     }
 
-    /// Schedules a power failure after `operations` more disk operations, during the next one. `is_down`
-    /// shows when it has happened. Does nothing after the fault phase, which a series of failures may
-    /// outlast.
+    /// Schedules a power failure during the disk operation that follows the next `operations`. `is_down`
+    /// reports when it has happened. Does nothing after the fault phase, because a series of failures may
+    /// outlast that phase.
     pub fn fail_after(&self, operations: u64) {
         let mut state = self.lock();
         if !state.faults_ended {

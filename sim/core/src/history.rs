@@ -303,7 +303,8 @@ impl History {
         let inner = self.lock();
         let since = inner.operations.iter().rev().take_while(|operation| operation.invoked > after);
         let is_answered = |operation: &Operation| {
-            // An operator's session shares a client's number.
+            // Ignore alarm requests. They come from the operator, whose session shares its index with a
+            // client.
             operation.client == client
                 && !matches!(operation.request, Request::Alarm(_))
                 && matches!(operation.outcome, Outcome::Done(_) | Outcome::Refused(_))

@@ -49,7 +49,8 @@ pub fn hunt_among(bug: &'static Bug, cases: impl Iterator<Item = Case>) -> Hunt 
     hunt
 }
 
-/// The seed of the first variant of a case that finds the case's bug. The case itself is tried first.
+/// Returns the seed of the first variant of `case` that triggers its seeded bug. The case itself is tried
+/// first.
 ///
 /// # Errors
 /// A variant also fails without the bug.

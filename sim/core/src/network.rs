@@ -218,8 +218,8 @@ impl Network {
         SimTransport::new(self.clone(), place, boot)
     }
 
-    /// Records which member runs on a machine. Returns whether its frames are routed there, which holds only
-    /// for its first machine, its home.
+    /// Records which member runs on a machine. Returns whether the member's frames are routed to this
+    /// machine. They are routed only to the first machine that it ran on (see `homes`).
     pub(crate) fn identify(&self, place: usize, member: MemberId, name: &str) -> bool {
         let mut state = self.lock();
         let machine = &mut state.machines[place];

@@ -5,7 +5,7 @@
 //! class or removing a fault does not change it.
 //!
 //! Faults are drawn independently of each other and of the cluster's features, so they can add up to more
-//! than it survives. `run::tolerance` then waives progress, and only that.
+//! than the cluster can survive. `run::tolerance` then waives the progress checks, but no others.
 
 mod class;
 mod draw;

@@ -287,7 +287,7 @@ fn difference(case: &Case, first: &Trace, second: &Trace) -> String {
         );
     };
     let third = Trace::keeping();
-    // Its outcome is not needed, only its events.
+    // Ignore the outcome, because only the run's events are needed.
     let _ = run_case(case, &third);
     let place = usize::try_from(parted.number).expect("events fit in memory");
     let kept = third.kept();

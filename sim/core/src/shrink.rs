@@ -37,11 +37,11 @@ pub struct Size {
     pub clients: usize,
     /// The maximum number of calls per client during the faults; `None` for no limit.
     pub calls_max: Option<u64>,
-    /// Values that differ from the baseline.
+    /// The number of settings that differ from the baseline.
     pub changed: usize,
-    /// The time in which faults are injected.
+    /// The duration of the fault phase.
     pub ends_ms: u64,
-    /// Runs so far.
+    /// The number of runs so far.
     pub runs: u64,
 }
 

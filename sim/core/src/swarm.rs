@@ -29,7 +29,8 @@ pub struct Swarm {
     /// Per-member overrides of `knobs`, either one for each member or none. The election settings are always
     /// the same for all.
     pub uneven: Vec<Knobs>,
-    /// Each member's initial clock rate, in microseconds per true second. Unlisted members have one million.
+    /// Each member's initial clock rate, in microseconds per true second. Unlisted members have an exact
+    /// clock (one million).
     pub clocks: Vec<u32>,
     /// The duration of a main loop iteration that has more work pending.
     #[serde(default)]
@@ -49,7 +50,8 @@ pub struct Swarm {
     /// `--compact-on-pressure`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compacts_on_pressure: bool,
-    /// A NOSPACE alarm clears itself within the time of a run.
+    /// Whether the delay before a NOSPACE alarm is cleared automatically is short enough to elapse during a
+    /// run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub clears_alarms_soon: bool,
     /// An operator raises and disarms the CORRUPT alarm.
@@ -152,12 +154,12 @@ impl Swarm {
         self.witness && self.members >= 3
     }
 
-    /// Whether the value files of one member keep rotting during the faults.
+    /// Whether one member's value files are corrupted repeatedly during the fault phase.
     pub(crate) fn has_value_rot(&self) -> bool {
         self.seed.stream("value rot").happens(120_000) && self.members >= 3
     }
 
-    /// A member's knobs.
+    /// Returns a member's settings, including its overrides.
     pub fn knobs_of(&self, place: usize) -> Knobs {
         self.uneven.get(place).copied().unwrap_or(self.knobs)
     }

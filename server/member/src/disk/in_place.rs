@@ -1,7 +1,8 @@
 //! Turns copy-on-write off for a member's files.
 //!
-//! The WAL's segments and the reserve are preallocated, so that a write succeeds on a full volume. On btrfs,
-//! only the first write to a block would use that space.
+//! The WAL's segments and the reserve are preallocated, so that a write succeeds on a full volume. With
+//! btrfs's copy-on-write, only the first write to a block would use the preallocated space, and an overwrite
+//! would need a new block.
 
 use std::path::Path;
 

@@ -141,7 +141,8 @@ pub(super) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Resu
     Ok(())
 }
 
-/// The directory that corresponds to the link's `target` below `--wal-dir`, if it holds a WAL of this member.
+/// Resolves the symlink's `target` relative to `--wal-dir`. Returns `None` unless the resulting directory
+/// holds this member's current WAL.
 fn wal_below(flag: &Path, target: &Path, own: Option<Incarnation>) -> Option<PathBuf> {
     let recovered = target.file_name().filter(|_| is_recovered(target));
     let dir = recovered.map(|name| flag.join(name)).filter(|dir| dir.exists()).unwrap_or(flag.to_owned());

@@ -148,7 +148,7 @@ impl Service {
         Ok(metadata)
     }
 
-    /// The handle for the call's origin.
+    /// Selects the member handle for the kind of client that made the call.
     fn handle_for(&self, metadata: &CallMetadata) -> &MemberHandle {
         match metadata.origin {
             Origin::Application => &self.member,

@@ -1,4 +1,4 @@
-//! The Operations service, which is detcd's own.
+//! The Operations service, a detcd extension to etcd's API.
 
 mod cutover;
 mod members;

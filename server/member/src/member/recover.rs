@@ -1,7 +1,7 @@
 //! The commands of `detcd recover`, for the server and the simulator.
 //!
-//! Exactly one member determines the state that the cluster continues from: its own log (`quorum`) or a
-//! backup (`restore`). That state reserves a slot for every other member, which claims it with `join`.
+//! Exactly one member determines the state that the cluster continues from, using either its log (`quorum`)
+//! or a backup (`restore`). That state reserves a slot for every other member, which claims it with `join`.
 //!
 //! Each command inspects the directory and the peers without writing, evaluates the results with `decide`,
 //! prints its plan, and [swaps](swap) in a new member directory.
@@ -130,8 +130,8 @@ impl<'a> Recovery<'a> {
         Box::pin(async move {
             let Target { data_dir, wal_dir, .. } = &self.stored;
             let disk = Overlay::on(self.host.deps(wal_dir.as_deref())?.disk);
-            // Ignore the removal marker (in the overlay only): a member that a quorum recovery on another
-            // member has removed can still be recovered from.
+            // Ignore the removal marker (in the overlay only). A member is still a valid source for recovery
+            // if it was removed by a quorum recovery on another member.
             disk.remove(&data_dir.join("member/removed")).await?;
             let progress = self.host.progress("checking values");
             let Salvage { losses, repairs, .. } = Salvage::examine(&disk, data_dir, &*progress).await?;

@@ -110,7 +110,7 @@ pub struct Losses {
     /// revision before the write. The write is applied with a substitute value.
     pub reads: Vec<(Bytes, i64)>,
     /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost, except
-    /// in `later_entries` if those are applied.
+    /// for those in the intact entries (`later_entries`) if the salvage applies them.
     pub log: Option<(PathBuf, i64)>,
     /// The number of intact WAL entries after the lost part.
     pub later_entries: usize,

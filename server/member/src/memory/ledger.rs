@@ -83,8 +83,8 @@ impl Ledger {
                 used_bytes + size_bytes <= lane_bytes
                     && self.reserved_bytes() + self.unreserved_bytes + size_bytes <= self.capacity_bytes
             }
-            // Ignore unreserved memory and cap each use at its part, so that neither queued requests nor one
-            // oversized reservation can block this lane.
+            // Ignore unreserved memory and count each `Use` only up to its share of the capacity, so that
+            // neither queued requests nor one oversized reservation can block this lane.
             Lane::Overtaking => {
                 let within_parts = Use::ALL.map(|other| self.used_bytes(other).min(self.part_bytes(other)));
                 used_bytes + 2 * size_bytes <= lane_bytes

@@ -76,7 +76,7 @@ impl PeerMetrics {
         }
     }
 
-    /// Lists this member among its own known peers, as etcd does.
+    /// Adds this member to the known peers metric, as etcd does.
     pub fn is(&self, local: MemberId) {
         self.known.with_label_values(&[local.to_string(), local.to_string()]).set(1);
     }

@@ -21,7 +21,7 @@ macro_rules! kinds {
     };
 }
 
-// The labels are etcd's. Requests that etcd does not count have labels of our own.
+// The labels are etcd's. Requests that etcd does not count have detcd-specific labels.
 kinds! {
     "Range" = Request::Range(_),
     "Put" = Request::Put(_),

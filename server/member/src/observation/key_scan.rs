@@ -31,8 +31,9 @@ fn visit_slice(
     true
 }
 
-/// The part of `key` up to the slash at `depth` after the first `start` bytes, or all of it if it has no such
-/// slash. A leading slash does not count, so `/a/b` and `a/b` are both two levels deep.
+/// Returns the prefix by which `key` is grouped. It ends at the `depth`th slash after the first `start`
+/// bytes, or is the whole key if there are fewer slashes. A leading slash does not count, so `/a/b` and `a/b`
+/// are both two levels deep.
 pub(crate) fn group_of(key: &[u8], start: usize, depth: u32) -> &[u8] {
     let start = if key[..start].ends_with(b"/") { start } else { start + 1 };
     let mut slashes = (start..key.len()).filter(|at| key[*at] == b'/');

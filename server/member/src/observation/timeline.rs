@@ -12,7 +12,7 @@ pub(crate) use file::{BYTES_MAX, NAME};
 
 /// Observations younger than this are never thinned out.
 const EXACT_MS: i64 = 3_600_000;
-/// Thinning may leave a gap between older observations of up to the gap's age divided by this number.
+/// Limits thinning: a gap between older observations may be at most its age divided by this number.
 const AGE_PER_GAP: i64 = 100;
 /// The maximum number of marks, which is enough for ten years. The oldest are dropped first.
 const MARKS_MAX: usize = 8192;
@@ -85,7 +85,7 @@ impl Timeline {
         marks.drain(..kept.saturating_sub(MARKS_MAX));
     }
 
-    /// A revision that includes no change made after `time_ms`.
+    /// Returns the latest revision that is known to have existed at `time_ms`.
     pub(crate) fn revision_at(&self, time_ms: i64, now_ms: i64) -> Result<i64, Unknown> {
         let earlier = &self.marks[..self.marks.partition_point(|mark| mark.first_ms <= time_ms)];
         let mark = earlier.last().ok_or(Unknown::TooEarly)?;
@@ -95,7 +95,8 @@ impl Timeline {
         }
     }
 
-    /// The earliest and the latest time at which a revision that exists at `now_ms` can have been written.
+    /// Returns the earliest and latest times at which `revision` may have been written. The revision must
+    /// exist at `now_ms`.
     pub(crate) fn written_between(&self, revision: i64, now_ms: i64) -> (Option<i64>, i64) {
         let (earlier, later) =
             self.marks.split_at(self.marks.partition_point(|mark| mark.revision < revision));

@@ -199,8 +199,9 @@ impl Addresses {
         }
     }
 
-    /// Whether the voters that have never responded to this process are a quorum together with another process of
-    /// this member. Any other voter would report that process.
+    /// Whether a duplicate process of this member could form a quorum with the voters that have never
+    /// responded to this process. Voters that have responded are not counted, because they would report the
+    /// duplicate.
     pub(super) fn unreached_voters_are_quorum(&self) -> bool {
         let Known { voters, incoming, .. } = &*self.lock();
         let has_responded = |id: &MemberId| incoming.get(id).is_some_and(|it| it.sighting.answered_ping > 0);

@@ -87,8 +87,8 @@ impl Records for &mut [KeyValue] {
 pub(crate) struct Source {
     store: Arc<ValueStore>,
     values: Values,
-    /// Whether the request has been applied. If so, it can no longer be rejected, so there is no limit, and
-    /// no error may imply that it failed. The values are not cached, because most are obsolete.
+    /// Whether the request has been applied. An applied request cannot be rejected, so no memory limit
+    /// applies, and no error may imply that it failed. The values are not cached, because most are obsolete.
     is_after_write: bool,
     /// The reservation for records that were found before being sent.
     reservation: Option<Held>,

@@ -46,7 +46,7 @@ impl Records {
         matches!(self.rest, Rest::None)
     }
 
-    /// Whether the limit of a finished scan left keys out.
+    /// Whether a finished scan omitted keys because it reached the request's limit.
     pub(super) fn has_more(&self) -> bool {
         matches!(&self.rest, Rest::Scan { scan, .. } if scan.has_more())
     }

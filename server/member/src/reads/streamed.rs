@@ -143,7 +143,7 @@ impl StreamedResponse {
         tunable!(RangePieceBytes, Self::PIECE_BYTES).min(share_bytes)
     }
 
-    /// Whether `next_piece` alone can encode the rest.
+    /// Whether all values are in memory, so that `next_piece` can encode the rest without loading any.
     #[doc(hidden)]
     pub fn is_loaded(&self) -> bool {
         self.source.is_none()

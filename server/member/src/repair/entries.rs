@@ -77,7 +77,8 @@ pub(super) fn responses(
     })
 }
 
-/// The last position and the hard state of a log. A repair only fills the gaps before them.
+/// Returns the last position and the hard state of a log. A repair changes neither, because it only fills
+/// gaps in the log.
 fn end_of(log: &Suffix) -> (LogPosition, HardState) {
     (log.entries.last().map_or(log.base, |entry| (entry.index, entry.term)), log.hard_state)
 }

@@ -105,8 +105,8 @@ impl Repairer {
         let Application { peer_urls, nonce, old_member } = application;
         let member = self.member.on_behalf_of(Proof::OfTheProcess);
         let mut state = member.state().await.map_err(io::Error::other)?;
-        // If the applicant is the second of two voters, there is no quorum without it, so the local state
-        // must suffice.
+        // If the applicant is the second of two voters, there is no quorum for a linearizable read until it
+        // starts, so fall back to the local state.
         let is_second_voter = state.members().values().filter(|member| !member.is_learner).count() == 2
             && !state.is_joining()
             && rejoin::registered_at(state.replacements(), &peer_urls)

@@ -43,7 +43,7 @@ impl OldFiles {
     pub(crate) async fn copy(&self, disk: &dyn Disk, boot: u32) -> Result<PathBuf, DiskError> {
         let data_dir = self.member_dir.parent().unwrap_or(&self.member_dir);
         let names = disk.list(data_dir).await.context("list", data_dir)?;
-        // The boot count repeats if `member` is rolled back.
+        // Add a suffix if the name is taken, because the boot count repeats if `member` is rolled back.
         let mut name = format!("replaced-boot-{boot}");
         for number in 2.. {
             if !names.contains(&name) {

@@ -10,7 +10,7 @@ use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use std::sync::Arc;
 
-/// One change of one key, encoded (the body: no tag, no length).
+/// An encoded `mvccpb.Event`, without a field tag or length prefix.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Event(Bytes);
 

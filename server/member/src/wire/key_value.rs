@@ -178,7 +178,7 @@ impl Message for KeyValue {
     }
 
     fn encoded_len(&self) -> usize {
-        // A response is measured before its values are loaded.
+        // Use the record's stored value size, because the length is computed before the values are loaded.
         let (fields, value_bytes) = match &self.0 {
             Repr::Record { record, keys_only: false } => {
                 (Fields { lease: record.lease().0, ..record_fields(record, true) }, record.value_bytes())

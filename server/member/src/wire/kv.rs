@@ -55,7 +55,7 @@ pub fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, RequestE
 pub fn range_stream_request(request: pb::RangeRequest) -> Result<RangeRequest, Status> {
     let range = range_request(request).map_err(status)?;
     let is_in_key_order = match range.order {
-        // etcd accepts this with any target, and responds as Range would.
+        // etcd accepts sort order `None` with any sort target, and responds as Range would.
         SortOrder::None => true,
         SortOrder::Ascend => range.target == SortTarget::Key,
         SortOrder::Descend => false,

@@ -35,7 +35,7 @@ pub struct Raft(Arc<Mutex<Inner>>);
 struct Inner {
     /// The hash of each entry, by index and term.
     entries: BTreeMap<(u64, u64), u128>,
-    /// By term: the highest index that a member in that term knew to be committed.
+    /// The highest commit index that any member reached in each term.
     committed: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, String>,
     /// The candidate that each member voted for, by member and term.
@@ -265,7 +265,7 @@ impl Inner {
 
     /// Forgets the terms after `sent` in which `name` was the leader. A sole voter leads before its term is
     /// durable, because no other member sees the term. After a crash, it may lead in that term again with
-    /// different entries. A member that needs votes has always sent its term.
+    /// different entries. Any other leader has already sent its term in its vote requests.
     fn forget_terms_of(&mut self, name: &str, sent: u64) {
         let lost: Vec<u64> = self
             .leaders

@@ -51,7 +51,8 @@ impl ReferenceHistory {
             create_revision == before.map_or(revision, |was| was.create_revision)
                 && version == before.map_or(1, |was| was.version + 1)
         };
-        // A transaction may put a key and delete it again. The previous value is then the one before both.
+        // A transaction may put a key and delete it again. The delete event's previous value is then the
+        // value from before the transaction.
         let was = live_at(versions, revision - 1);
         let prev_is_right = event.prev.is_none() || event.prev.as_ref() == was;
         if !is_right || !prev_is_right || mod_revision != revision {

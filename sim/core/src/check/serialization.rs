@@ -211,7 +211,7 @@ fn latest_invocations(operations: &[Operation], head: i64) -> Vec<u64> {
 struct Open {
     /// Operation indexes, by a value that they put.
     by_value: BTreeMap<Bytes, Vec<usize>>,
-    /// Operations that can change the store without putting a value of their own.
+    /// Indexes of the operations that can change the store without putting a value that identifies them.
     others: Vec<usize>,
 }
 

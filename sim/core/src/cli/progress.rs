@@ -23,7 +23,7 @@ pub(super) struct Sum {
     calls: usize,
     answered: usize,
     faults: usize,
-    /// Seeds whose progress or safety was waived.
+    /// The number of seeds whose progress checks, and whose safety checks, were waived.
     waived: [u64; 2],
     compared: u64,
     events: u64,

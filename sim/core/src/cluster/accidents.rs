@@ -120,7 +120,8 @@ impl Cluster {
         if machine.have_faults_ended() {
             return;
         }
-        // Restart the members that may have the lost entries last.
+        // Restart the lagging members and this one first. The others, which may have the lost entries, start
+        // later.
         let stopped = Vec::from_iter((0..self.size()).filter(|place| self.kill(*place)));
         lagging.iter().chain([&place]).for_each(|place| self.start(*place));
         sleep(Duration::from_millis(for_ms)).await;

@@ -29,7 +29,7 @@ pub(super) struct Process {
     pub(super) frames: u64,
 }
 
-/// Whether a crash has left both the old WAL segments and the one that replaces them. The product leaves a gap
+/// Whether a crash has left both the old WAL segments and the one that replaces them. The server leaves a gap
 /// before the new segment, so that the next start repairs the WAL again.
 fn is_wal_half_replaced(machine: &Machine) -> bool {
     let names = machine.names(Path::new("/data/member/wal"));

@@ -47,8 +47,7 @@ pub(crate) enum Command<'a> {
 /// Describes when and how a command is killed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Interruption {
-    /// Whether the operations are counted from when the new directory is complete, instead of from its
-    /// creation.
+    /// Whether `operations` counts from the completion of the new directory, instead of from its creation.
     pub(crate) is_late: bool,
     pub(crate) operations: u64,
     pub(crate) loses_power: bool,

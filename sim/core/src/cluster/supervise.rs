@@ -30,7 +30,7 @@ pub(super) struct Ended {
 pub(super) enum End {
     Refused(Refusal),
     NotStarted(StartError),
-    /// A recovery is unfinished.
+    /// The start was rejected because a recovery is unfinished.
     Unprepared(String),
     Failed(MemberError),
     /// The member was removed. It exits successfully unless it restarts itself.

@@ -22,7 +22,7 @@ pub(super) struct Image {
     unsynced_from: Option<usize>,
     /// The highest end offset of a nonzero write.
     used: usize,
-    /// The length of the prefix that later durable writes prove to be durable.
+    /// The length of the prefix that is known to be durable because a durable write follows it.
     proved: usize,
     /// The offsets of bad sectors.
     pub(super) unreadable: Vec<usize>,
@@ -102,8 +102,8 @@ impl Image {
         self.pending.retain(|_, versions| !versions.is_empty());
     }
 
-    /// Flushes the cache, as the kernel eventually would, and returns the length of the prefix that later
-    /// durable writes prove to be durable.
+    /// Flushes the cache, as the kernel eventually would, and returns the length of the prefix that is known
+    /// to be durable because a durable write follows it.
     pub(super) fn proved(&mut self) -> usize {
         for (sector, versions) in std::mem::take(&mut self.pending) {
             let (_, held) = versions.last().expect("a sector is pending with what was written");

@@ -120,7 +120,8 @@ impl Machine {
         self.detach();
     }
 
-    /// Panics if a process without a pin accesses another volume than the one that it has locked.
+    /// Panics if a process that has not pinned its volume accesses a volume other than the one that it
+    /// locked.
     pub(super) fn require_own_volume(&self, path: &Path) {
         let state = self.lock();
         let Mounts { locked, pinned, visible, .. } = state.mounts;

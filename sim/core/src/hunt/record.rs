@@ -1,6 +1,6 @@
 //! The cache of earlier searches: for each bug, a shrunk case (`corpus/bugs/BUG.json`) and the seed that
-//! found it (`corpus/bugs/hunts.json`). `mutants --write` writes both, `bugs --write` only stale cases. A
-//! stale entry costs time but fails nothing.
+//! found it (`corpus/bugs/hunts.json`). `mutants --write` writes both files, and `bugs --write` rewrites only
+//! stale cases. A stale entry slows a search down but does not make it fail.
 
 use super::{FIRST_SEED, Hunt, hunt, search_variants};
 use crate::bugs::{self, Bug};

@@ -50,9 +50,9 @@ pub enum Shape {
     Fixed,
     /// Uniform between 0.5 and 1.5 times the median.
     Uniform,
-    /// Waiting for an event of a Poisson process.
+    /// Exponentially distributed, like the wait for an event of a Poisson process.
     Exponential,
-    /// The product of many small delays.
+    /// Lognormally distributed, like a product of many small random factors.
     Lognormal,
     /// Usually short, but occasionally thousands of times longer.
     Pareto,

@@ -188,7 +188,8 @@ impl State {
         (frame, to, None)
     }
 
-    /// Sends a frame over the link to `by`. It may arrive at another member.
+    /// Sends a frame over the link from its sender to machine `by`. A misrouted frame is delivered to a
+    /// different machine.
     fn send_over(&mut self, arrives: Duration, by: Address, packet: Packet) {
         let link: &mut LinkState = self.links.get_mut(&(packet.from, by)).expect("a link between two");
         self.sent += 1;

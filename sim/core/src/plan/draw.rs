@@ -14,7 +14,8 @@ pub(super) struct Targets {
     pub(super) members: usize,
     /// A minority that gets most of the faults that destroy data, so that most runs keep a quorum.
     pub(super) fragile: Vec<usize>,
-    /// A member that gets most faults, so that they also hit its recovery from the previous one.
+    /// A member that most faults target, so that they also occur while it is recovering from an earlier
+    /// fault.
     pub(super) favorite: Option<usize>,
 }
 

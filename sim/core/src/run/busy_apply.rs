@@ -41,7 +41,8 @@ impl Run {
         self.trace.event("nemesis", format_args!("apply takes {SLICE_MS} ms per key"), &[]);
         retune(Tunable::ApplySliceKeys, Some(1));
         retune(Tunable::ApplySliceMs, Some(SLICE_MS));
-        // Keepalives cannot overtake a grant of the same ID, so those of `blocked` wait for the revoke.
+        // Keepalives are ordered after a pending grant of the same lease ID, so the keepalives of `blocked`
+        // wait for the revoke.
         let writes = futures_util::future::join(
             leader.request(Request::LeaseRevoke(large), false),
             grant(&leader, blocked, TTL_SECS),

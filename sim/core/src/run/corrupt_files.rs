@@ -53,8 +53,8 @@ impl Run {
             self.scrubs_replace_files(&mut stream).await?;
         }
         (0..size).for_each(|place| _ = self.cluster.abort(place));
-        // An unreadable byte makes its whole page unreadable, and that page must not hold the entry that the
-        // only other data member loses.
+        // With two data members, corrupt entries that are a page apart. An unreadable byte makes its whole
+        // page unreadable, which could otherwise destroy both copies of an entry.
         let spacing = if self.cluster.data_members() == 2 { VALUES_PER_PAGE } else { 1 };
         let own_value = |place| value(place * spacing);
         for place in 0..size {

@@ -144,7 +144,7 @@ fn leader_does_not_send_corrupt_memory_in_snapshot() {
             run.cluster.hold(follower);
             run.overwrite(leader, 100).await?;
             run.compact_all(leader).await?;
-            // Only a small value stays in memory.
+            // Write a small value, because only small values stay in memory.
             for _ in 0..2 {
                 run.must_succeed(leader, Request::Put(put(&"small".into(), "v".into()))).await?;
             }

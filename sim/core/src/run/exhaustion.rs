@@ -56,8 +56,8 @@ impl Run {
             self.restart(stream.index(size));
         }
         let _stalled = if stream.happens(500_000) { self.stalled_watch(place, first_revision) } else { None };
-        // Keep checking for stuck members. If the last put filled a WAL, that shows only when the deletes do
-        // not fit.
+        // Keep checking for stuck members. If the last put filled a WAL, the member gets stuck only when it
+        // tries to append the deletes.
         let rescue = async {
             loop {
                 self.rescue_stuck_members(&mut rescued).await?;

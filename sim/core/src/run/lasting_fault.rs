@@ -33,12 +33,13 @@ const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 const THINK_TIME: Duration = Duration::from_millis(150);
 /// The time within which the disk operations, clock stalls and frames of the earlier phases end.
 const QUIET: Duration = Duration::from_secs(6);
-/// The maximum apply lag of a healthy leader. More entries than the clients write during a leadership
-/// transfer.
+/// The maximum apply lag of a healthy leader. It exceeds the number of entries that the clients write during
+/// a leadership transfer.
 const APPLY_LAG_MAX: u64 = 30;
-/// The size from which a log limit counts as large. More than the clients write during a leadership transfer.
+/// The smallest log limit that counts as large. It exceeds what the clients write during a leadership
+/// transfer.
 const LARGE_LOG_BYTES: usize = 1024 * 1024;
-/// The minimum quota for this phase. More than a run writes.
+/// The minimum quota for this phase. It exceeds what any run writes.
 const QUOTA_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The WAL segment size for equally slow disks. With smaller segments, one write could fill several, and the
 /// disks would get unequal work.
@@ -213,7 +214,7 @@ impl Run {
         Ok(())
     }
 
-    /// Whether there are at least three members, and `is_intact`.
+    /// Whether the cluster has at least three members and all of them are intact (`is_intact`).
     pub(super) fn can_lose_a_member(&self) -> bool {
         self.cluster.size() >= 3 && self.is_intact()
     }

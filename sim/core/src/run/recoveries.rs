@@ -1,6 +1,7 @@
 //! The final phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The
-//! commands run beside a live quorum, on a stale member, on two members, twice, and with an old backup, and
-//! they are killed at any step. So are `detcd restore`, `detcd convert` and an automatic rejoin.
+//! mistakes are running a command while a quorum is still up, on a stale member, on two members, twice, or
+//! with an old backup. The commands are also killed at random steps, as are `detcd restore`, `detcd convert`
+//! and an automatic rejoin.
 
 use super::accidents::Scenario;
 use super::{Run, RunHandles};

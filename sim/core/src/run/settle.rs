@@ -12,14 +12,14 @@ use std::time::Duration;
 
 /// After healing, every client must be served within this many election timeouts plus this duration.
 const RECOVERY: (u32, Duration) = (20, Duration::from_secs(15));
-/// Extra time for a cluster that serves a few commands a second at best, so that most calls with a timeout of
-/// 500 ms fail. Either no member that can lead batches commands, or a minority stays failed and the other
-/// disks are slow enough to depose leaders.
+/// Extra recovery time for a cluster that serves at most a few commands per second, where most calls with a
+/// 500 ms timeout fail. That happens if batching is off on every possible leader, or if a minority stays
+/// failed and the other disks are slow enough to depose leaders.
 const SLOW_SERVICE: Duration = Duration::from_secs(60);
 /// The largest entry size limit at which an entry holds only one command.
 const LONE_ENTRY_BYTES: usize = 256;
-/// A lease may outlive its TTL by this plus the election timeouts of a takeover. Each further takeover, as
-/// when a leader with a slow disk is deposed, allows the same again.
+/// How long a lease may outlive its TTL, in addition to the election timeouts of a leader change. The
+/// allowance applies again to each further leader change, such as when a leader with a slow disk is deposed.
 const LEASE_SLACK: Duration = Duration::from_secs(4);
 /// Progress notifications are checked only on members whose interval is at most this.
 const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;

@@ -132,7 +132,8 @@ impl Run {
         excess(&machines, &[all.newest(), all.at(applied), &next], is_operating)
     }
 
-    /// Whether a corrupt value can have been the only copy for a while, so that a read of it had to fail.
+    /// Whether all copies of some value may have been corrupt or unavailable at the same time, which
+    /// justifies a failed read.
     pub(super) fn may_lack_values(&self) -> bool {
         let damaged = (0..self.cluster.size()).filter(|place| self.cluster.machine(*place).is_damaged());
         self.swarm.has_value_rot() && (damaged.count() > 1 || self.cluster.data_members() == 2)
@@ -145,8 +146,8 @@ impl Run {
         let holds = owner.filter(|(id, incarnation)| {
             raft.expected_incarnations(*id).iter().all(|known| known == incarnation)
                 && cluster.network().home_of(*id) == Some(place)
-                // A member that has exited after its removal does not start again, even for a peer that has
-                // forgotten the removal.
+                // A member that has exited after its removal does not start again, even if a peer has lost
+                // the removal entry and still lists it.
                 && (member.is_some() || !machine.is_damaged() && members.iter().any(|it| it.id == *id))
         });
         let registered = members.iter().find(|member| cluster.network().place_of(member) == Some(place));

@@ -54,8 +54,8 @@ impl Run {
         places().try_for_each(|place| self.conflict_is_reported(place, read.iter().map(|(place, ..)| *place)))
     }
 
-    /// Reattaches the original volumes one at a time. Before each, the forked side writes more entries than
-    /// it lost. `check::lineage` checks the result.
+    /// Reattaches the original volumes one at a time. Before each one is reattached, the forked cluster
+    /// writes more entries than it lost. `check::lineage` checks the result.
     async fn real_volumes_return(&self) {
         let places = || 0..self.cluster.data_members();
         for place in places() {

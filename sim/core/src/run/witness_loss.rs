@@ -17,7 +17,8 @@ const NEVER: Duration = Duration::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scenario {
-    /// The other data members have missed the last entries, but not for long enough to count as missing.
+    /// The other data members have missed the last entries, but have not lagged long enough for the cluster
+    /// to enter degraded mode.
     Healthy,
     /// The leader receives nothing, and reaches only the witness.
     Deaf,

@@ -28,7 +28,8 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// The nodes that each member was started on. A client learns that an earlier one is gone only once its link is healed.
+    /// The nodes that each member has run on. A client cannot detect that an earlier node is gone until its
+    /// link to the member is healed.
     members: BTreeMap<usize, Vec<NodeId>>,
     /// When each cut ends, by client and member: first towards the member, then towards the client.
     cuts: BTreeMap<(usize, usize), [Duration; 2]>,

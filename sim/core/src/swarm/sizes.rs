@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The share of runs that use only shipped sizes, per million.
 const ALL_SHIPPED_PER_MILLION: u32 = 125_000;
-/// In the other runs, how often each group is small, per million.
+/// The probability that a group is small in the other runs, per million.
 const SMALL_PER_MILLION: u32 = 800_000;
 
 /// Tunables that change together.
@@ -23,7 +23,7 @@ pub enum SizeGroup {
     Leases,
     /// Forwarded commands fill several frames.
     Forwards,
-    /// Snapshots have many sections, and a short log makes one due.
+    /// Snapshots have many sections, and a small amount of log triggers a checkpoint.
     Snapshots,
     /// Backups take many steps and messages.
     Backups,
@@ -95,7 +95,8 @@ impl SizeGroup {
             .collect()
     }
 
-    /// Turns the engine's hooks on for this thread, with these groups small.
+    /// Enables the engine's simulation hooks on this thread, and sets the tunables in `small` to their small
+    /// values.
     pub(crate) fn activate(small: &[SizeGroup]) {
         simulation::activate(small.iter().flat_map(|group| group.small_values()).copied());
     }

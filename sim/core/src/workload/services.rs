@@ -38,7 +38,8 @@ pub(super) async fn run_locks(mut client: Client) {
         let Some((locked_at, key)) = held else { continue };
         if let Some((_, found)) = client.read(RangeRequest::of(KeyRange::One(key.clone()))).await
             && let Some(own) = found.first()
-            // A newer key of this name comes from a call that timed out, and need not hold the lock.
+            // Skip a key that was created after the lock was acquired. It comes from a call that timed out,
+            // and may not hold the lock.
             && own.create_revision <= locked_at
         {
             let place = Place { key: key.clone(), lease, fence: own.create_revision };

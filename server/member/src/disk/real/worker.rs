@@ -38,8 +38,8 @@ impl Usage {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Rejects new operations, and releases `lock` after the last one in flight. A later call drops its own
-    /// `lock` at once, but waits for the same release.
+    /// Rejects new operations, and releases `lock` after the last operation in flight completes. A repeated
+    /// call drops its `lock` argument immediately, but still waits until the first call's lock is released.
     pub(super) fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
         let last_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(last_use) = last_use {

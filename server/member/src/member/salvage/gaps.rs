@@ -48,8 +48,8 @@ pub(super) async fn later_entries(
 pub(super) fn archived_entries(entries: &[LogEntry], backup: &View) -> usize {
     let last_change = backup.history_from(backup.revision()).next();
     let first = last_change.and_then(|change| entries.iter().position(|entry| may_have_made(entry, change)));
-    // If the entry that made the change is lost, the match is a later entry that repeats it, and the backup
-    // lacks the writes in between.
+    // If the entry that produced the backup's last change is lost, `first` is a later entry that repeats the
+    // change. Reject that match, because the backup lacks the writes in between.
     let first = first.filter(|at| has_last_put(backup, &entries[..*at]));
     // The backup may end between the commands of an entry.
     let is_single =

@@ -1,13 +1,13 @@
-//! Reaching a member that cannot be dialed, for example after it restarted at a new address.
+//! Delivers messages to a member that cannot be dialed, for example because it restarted at a new address.
 //!
 //! On each connection that it dials, a member subscribes to the other member's messages. The other member
 //! sends on the subscription only while its own connection to the registered URLs is down. The subscriber
 //! must present the incarnation that the cluster has recorded for it, which is the credential of every frame.
 //! No address from the network is dialed.
 //!
-//! A new member has no recorded incarnation, and needs the leader's messages to publish one. Its first
-//! subscriber is therefore trusted, as its frames are, until the cluster records an incarnation: that ends
-//! the subscription of any other.
+//! A new member has no recorded incarnation, and needs the leader's messages to publish one. The first
+//! process that subscribes with its ID is therefore trusted, as are that process's frames. Once the cluster
+//! records an incarnation, a subscription from any other incarnation is closed.
 
 use super::link::Link;
 use super::parts::{self, Parts};

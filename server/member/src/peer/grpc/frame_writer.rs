@@ -49,7 +49,7 @@ pub enum FrameCall {
 /// The response stream of a frame call. `None` if the call has ended.
 pub type FrameResponses = Option<Streaming<Done>>;
 
-/// The request body of a frame stream. Each item has whole `Frame` messages with their gRPC prefixes.
+/// The request body of a frame stream. Each item contains complete `Frame` messages with their gRPC prefixes.
 // Not an alias: rustc cannot prove that a future with the bare trait object is `Send`.
 pub struct FrameBatches(BoxStream<'static, Bytes>);
 

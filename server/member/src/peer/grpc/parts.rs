@@ -116,7 +116,8 @@ mod tests {
         let mut parts = Parts::default();
         assert!(parts.push(first_of(200), |_, _| Err(Status::permission_denied(""))).is_err());
         assert!(parts.received.is_empty());
-        // A whole frame, a part of another frame, and too many bytes.
+        // While a frame is incomplete, reject a whole frame, a part of another frame, and a part that exceeds
+        // the announced length.
         for next in [frame(10), first_of(200), first_of(130)] {
             let mut parts = Parts::default();
             assert_eq!(parts.push(first_of(130), |_, _| Ok(())).expect("it is admitted"), None);

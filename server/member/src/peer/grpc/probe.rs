@@ -27,7 +27,8 @@ const PADDED_EVERY: u64 = 4;
 /// The delays between the redials after a peer closed its connection. An exiting process closes its sockets
 /// one by one, so its listener and its subscription can outlast the connection.
 const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
-/// The errors which show that no process is at a URL. After any other, it may be behind a partition.
+/// Connection errors that prove that no process is listening at a URL. After any other error, a process may
+/// be running behind a partition.
 const VACANT_URL: [ErrorKind; 2] = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
 
 const IS_SECOND_PROCESS: &str = "another process with this member's identity responds at its peer URLs";
@@ -139,8 +140,9 @@ impl Prober {
         }
     }
 
-    /// I36: waits while this process may be a copy, which must not use the fallback connection on this `channel`.
-    /// The original may be partitioned or permanently gone, so a copy does not exit here.
+    /// I36: waits as long as this process may be a duplicate of another one, because a duplicate must not use
+    /// the fallback connection on `channel`. It does not exit here, because the original may be either
+    /// partitioned or permanently gone.
     pub(super) async fn wait_while_copy(&self, channel: &Channel) {
         let (clock, mut logged) = (&self.inbox.clock, None);
         while let Some(doubt) = self.doubt(channel).await {
@@ -151,7 +153,7 @@ impl Prober {
         }
     }
 
-    /// Returns why another process may have this member's vote.
+    /// Returns the reason to suspect that another process is voting as this member, if there is one.
     async fn doubt(&self, channel: &Channel) -> Option<&'static str> {
         let PeerInbox { identity, addresses, .. } = &self.inbox;
         let is_vacant = match self.ping_own_urls().await {

@@ -109,7 +109,8 @@ impl PeerStream {
         }
     }
 
-    /// Returns the index of the first URL at which the peer responds. `was_closed` refers to the first URL.
+    /// Returns the index of the first URL at which the peer responds. `was_closed` is true if the peer has
+    /// just closed the connection to the first URL.
     async fn connect(&self, was_closed: bool) -> Result<(usize, Channel), Vec<String>> {
         let attempt = |index: usize| async move {
             let url = &self.urls[index];

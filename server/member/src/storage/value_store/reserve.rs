@@ -3,7 +3,7 @@
 //! Old files are deleted only after new ones are durable, so a member whose disk is completely full could
 //! never shrink. On a volume that is filling up, the member therefore keeps a few preallocated files,
 //! `reserve-N`, which hold no data. A checkpoint that will free space removes them first. Until they are
-//! back, the disk counts as full and writes that grow the state are rejected.
+//! reallocated, the disk counts as full and writes that grow the state are rejected.
 
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;

@@ -123,8 +123,9 @@ impl WalReader {
         number(spans.front())..=number(spans.back())
     }
 
-    /// Returns the segments that should have existed both before and after a listing, but are not in it. If
-    /// the newest is among them, the next append starts a new segment.
+    /// Returns the segments that are missing from the directory listing `listed`. Considers only segments
+    /// that were part of the WAL both before and after the listing. If the newest is among them, the next
+    /// append starts a new segment.
     pub(crate) fn missing(&self, before: RangeInclusive<u64>, listed: &[u64]) -> Vec<PathBuf> {
         let now = self.segments();
         let missing: Vec<u64> =

@@ -99,7 +99,8 @@ pub struct Wal {
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     number: u64,
-    /// The highest index of an entry in this segment or before it, whether or not it was replaced later.
+    /// The highest entry index in this segment or any earlier one, including entries that were later
+    /// replaced.
     highest_index: u64,
 }
 

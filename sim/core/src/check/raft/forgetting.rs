@@ -54,7 +54,8 @@ pub(super) struct Forgetting {
     /// The member whose directory predates the cluster's restore, if any.
     survivor: Option<MemberId>,
     frames: u64,
-    /// The number of the last frame to each member, by the incarnation that its sender expected.
+    /// The sequence number of the last frame sent to each member, keyed by the member and the incarnation
+    /// that the sender expected.
     addressed: BTreeMap<(MemberId, Option<Incarnation>), u64>,
     waiver: Option<String>,
     waived: Arc<Notify>,
@@ -66,8 +67,8 @@ impl Raft {
         self.with(|inner| inner.forgetting.waiver.clone())
     }
 
-    /// Marks `member` as having a data directory from before the restore. Only members that it does not know
-    /// can vote for it.
+    /// Marks `member` as having a data directory from before the restore. It can get votes only from members
+    /// that are not in its stored membership.
     pub(crate) fn survives(&self, member: MemberId) {
         self.with(|inner| inner.forgetting.survivor = Some(member));
     }

@@ -155,7 +155,7 @@ fn detects_undelivered_events() {
 fn detects_idle_watcher_without_progress_notification() {
     let asks = WatchCreate { progress_notify: true, ..create() };
     let is_owed = |create: &WatchCreate, responses: Vec<WatchResponse>| {
-        // The events are the stream's second response.
+        // `moment(2)` is the time of the stream's second response, which carries the events.
         unreported(&log(create.clone(), responses), moment(2), &reference_history()).is_some()
     };
     let progress = |id| WatchResponse::Progress { id, revision: 4 };

@@ -125,8 +125,8 @@ impl Walk {
             .map_err(failed)
     }
 
-    /// Repeats a call whose entry a paused member has skipped with a snapshot. The member cannot know the outcome, and
-    /// reports a timeout before one is due.
+    /// Retries a call if a paused member skipped its log entry by installing a snapshot. The member cannot
+    /// determine the outcome in that case, so it returns a timeout error before the timeout has elapsed.
     async fn repeat_if_skipped<T, F>(&self, place: usize, call: impl Fn() -> F) -> Result<T, Refusal>
     where
         F: Future<Output = Result<T, Refusal>>,
@@ -134,7 +134,7 @@ impl Walk {
         let timeout = Duration::from_millis(self.run.swarm.knobs_of(place).request_timeout_ms);
         loop {
             let (sent_at, result) = (simulated_now(), call().await);
-            // Half, because the member's clock may be fast.
+            // Compare with half of the timeout, because the member's clock may run fast.
             let is_early = simulated_now() < sent_at + timeout / 2;
             if !is_early || result.as_ref().err() != Some(&RequestError::Timeout.into()) {
                 return result;
