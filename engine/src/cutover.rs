@@ -92,8 +92,8 @@ pub enum Step {
     CatchUp,
     /// Block etcd's writes by raising this attempt's fence alarm.
     Fence,
-    /// Store this record, and then check that the gate is unchanged. An abort then either finds the record or
-    /// stops this run.
+    /// Store this record, and then check that the gate is unchanged. This order ensures that a concurrent
+    /// abort either finds the record or stops this run.
     Record(Record),
     /// Stop detcd's writes, and disconnect its clients.
     Close,
@@ -284,8 +284,8 @@ impl Cutover {
 
     fn after_recall(&mut self, stored: Option<Record>, revision: i64) -> Step {
         self.revision = revision;
-        // After a review has found all etcd members alive, ignore the stored record: only this run can have
-        // stopped any since then.
+        // Ignore the stored record if this run's review found all etcd members alive, because only this run
+        // can have stopped a member since then.
         if self.reviewed.is_none() {
             self.record = stored;
         }

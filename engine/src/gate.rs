@@ -35,8 +35,8 @@ impl Phase {
     }
 }
 
-/// A phase, and the number of changes so far. Each run of `detcd migrate` begins with a change, which
-/// supersedes earlier runs.
+/// A phase, and a counter that each gate change increments. Each run of `detcd migrate` begins by changing
+/// the gate, which supersedes earlier runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gate {
     /// The current phase.

@@ -195,7 +195,7 @@ impl History {
         epochs.push(epoch);
     }
 
-    /// Extends the history with those of `entries` that continue it.
+    /// Appends the entries that directly continue the history, and ignores the others.
     #[must_use]
     pub fn followed_by<'a>(mut self, entries: impl IntoIterator<Item = &'a LogEntry>) -> History {
         for entry in entries {

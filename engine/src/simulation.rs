@@ -21,8 +21,9 @@ pub const fn is_active() -> bool {
     false
 }
 
-/// Asserts that a test reaches a state that random seeds do not. Dropping the returned guard panics unless
-/// this thread has hit the probe. Tests of other crates need the `simulation` feature, or it checks nothing.
+/// Asserts that a test hits a probe, for states that random seeds do not reach. Dropping the returned guard
+/// panics unless this thread has hit the probe. In tests of other crates, it checks nothing without the
+/// `simulation` feature.
 #[must_use]
 pub fn require_probe(name: &'static str) -> impl Sized {
     #[cfg(any(test, feature = "simulation"))]

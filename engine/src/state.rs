@@ -188,9 +188,9 @@ impl State {
         State { applied, history: History::ending_at(applied), ..self }
     }
 
-    /// Gives an initial state that differs from a new cluster's a distinct log position. Raft assumes that
-    /// logs ending at the same position are equal, so a member that bootstrapped the same cluster from its
-    /// flags would otherwise apply this member's entries to an empty state.
+    /// Assigns a distinct log position to an initial state that is not empty, such as a restored one. Raft
+    /// assumes that logs ending at the same position are equal, so a member that bootstrapped the same
+    /// cluster from its flags would otherwise apply this member's entries to an empty state.
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_position(self) -> State {

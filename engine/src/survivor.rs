@@ -83,7 +83,7 @@ pub fn with_places(
     continue_from(me, this, recovered, Some(unix_secs))
 }
 
-/// How far a recovery at this time advances the highest known revision.
+/// Returns the amount by which a recovery at `unix_secs` advances `known`, the highest known revision.
 ///
 /// A fixed jump would reuse the revisions of an earlier recovery that left no trace. Instead, the revision
 /// jumps to a time-based counter that advances faster than a cluster can write. The counter stays below
@@ -152,9 +152,9 @@ fn reserve_slots(state: &mut State, before: &State) {
     }
 }
 
-/// The state of a cluster of this member alone, without `lost_keys`. As with [`alone`], the history is
-/// compacted and the revision skips ahead. `state` includes the whole log, and `term` is the highest that the
-/// member may have reached.
+/// Returns the state of a cluster with only this member, with `lost_keys` deleted. As with [`alone`], the
+/// history is compacted and the revision skips ahead. `state` must include the whole log, and `term` is the
+/// highest term that the member may have reached.
 ///
 /// # Errors
 /// The member has no state that a cluster could continue from.
@@ -179,7 +179,8 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
     Ok(state)
 }
 
-/// A member's state with the keys and leases of a backup, and with its users and roles if those are newer.
+/// Returns `state` with the keys and leases of `backup`. The backup's users and roles are also used if its
+/// auth revision is higher.
 #[doc(hidden)]
 pub fn with_backup(state: &State, backup: &State) -> State {
     let State { mvcc, leases, flushed_leases, auth, .. } = backup.clone();

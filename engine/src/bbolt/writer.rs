@@ -153,9 +153,10 @@ impl PageBuilder {
         }
     }
 
-    /// Whether another element fits in this page. A leaf grows by overflow pages until at most an eighth of
-    /// it is unused, because values just above a page or half a page would otherwise double the size of the
-    /// file. A branch always accepts two keys of any length, or the tree would never narrow to a root.
+    /// Whether another element fits in this page. A leaf keeps accepting elements, adding overflow pages,
+    /// until at most an eighth of it is unused. Otherwise values slightly larger than a page or half a page
+    /// would double the file size. A branch always accepts two keys of any length, so that each level has
+    /// fewer pages than the one below.
     fn has_room(&self, content_bytes: usize) -> bool {
         let allocated_bytes = self.bytes.next_multiple_of(PAGE_BYTES);
         let free_bytes = allocated_bytes - self.bytes;

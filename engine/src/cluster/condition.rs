@@ -43,7 +43,8 @@ pub struct Health {
     pub are_forwards_stuck: bool,
     /// Puts are rejected, because this member or a quorum has no disk space.
     pub is_out_of_space: bool,
-    /// This follower is out of space, but the leader and a quorum are not known to be.
+    /// This member is a follower that is out of space, while the leader and a quorum are assumed to have
+    /// space.
     pub is_in_full_minority: bool,
     /// This member has had no leader for longer than an election takes.
     pub is_leaderless: bool,
@@ -225,7 +226,7 @@ impl Condition {
         self.latency(DiskWork::Wal).best_ms() >= SLOW_WAL_MS
     }
 
-    /// Whether a leader should compare its disk with the others'.
+    /// Whether the disk is full or slow, in which case a leader compares it with its peers' disks.
     pub(super) fn is_disk_suspect(&self, now: Time) -> bool {
         self.is_full()
             || self.is_wal_slow()

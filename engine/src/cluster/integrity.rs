@@ -352,8 +352,8 @@ impl Integrity {
     }
 
     /// Sends this member's history to a removed witness, so that the witness does not exit if a recovery
-    /// lacks its entries. It cannot raise an alarm itself, but the members that share its history need its
-    /// vote to do so.
+    /// lacks its entries. The witness cannot raise an alarm, but the members that share its history need its
+    /// vote to raise one.
     pub(crate) fn on_removed_witness(&mut self, cx: Context<'_>, message: &PeerMessage) {
         self.actions.push(cx.response(message, true));
     }

@@ -53,8 +53,8 @@ impl Link {
         incidents.max((self.late as u16).count_ones())
     }
 
-    /// Whether a recent probe was late. This examines fewer samples than `is_good` needs, so that a past
-    /// outage no longer counts by the time the reconnected member has measured its links.
+    /// Whether a recent probe was late. This examines fewer samples than `is_good` requires, so that a past
+    /// outage has left the window by the time the reconnected member has measured its links.
     pub(super) fn was_recently_late(self) -> bool {
         self.late.trailing_zeros() < GOOD_LINK_SAMPLES_MIN - 2
     }
@@ -78,7 +78,7 @@ impl Link {
 mod tests {
     use super::*;
 
-    /// Whether a link is bad, and whether it is good.
+    /// Simulates 64 probes, and returns `(is_bad, is_good)` for the link.
     fn verdict(is_late: fn(u64) -> bool) -> (bool, bool) {
         let mut link = Link::default();
         for number in 0..64 {

@@ -112,7 +112,7 @@ fn check_plan(plan: &Plan<'_>, me: MemberId, remains: Remains, reports: &[Report
 }
 
 impl Plan<'_> {
-    /// The hard state to start with, once the state up to this entry has arrived.
+    /// Returns the hard state to start with after fetching a state at this index and term.
     pub fn hard_state(&self, index: u64, term: u64) -> HardState {
         let (planned, raised) = (self.hard_state, raised_to(self.hard_state, term));
         // I24

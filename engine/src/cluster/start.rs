@@ -193,8 +193,8 @@ fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
     }
 }
 
-/// Refuses to start from another member's directory, because the copy would request votes that the owner then
-/// counts. A stale name or a stale URL alone is normal.
+/// Refuses to start from a copy of another member's directory, because votes requested by the copy would be
+/// counted by the original member. A mismatch of only the name or only the URLs is allowed.
 fn check_owner(flags: &Flags, me: MemberId, members: &BTreeMap<MemberId, Member>) -> Start {
     let is_here = |member: &Member| member.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
     let is_elsewhere = members.get(&me).is_some_and(|own| !is_here(own) && own.name != flags.name);

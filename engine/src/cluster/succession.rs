@@ -157,8 +157,8 @@ impl Evidence<'_> {
         }
     }
 
-    /// Asserts what all causes require of a new leader. Writes are blocked until it has caught up, and a
-    /// fault would make it hand leadership back.
+    /// Asserts that the successor has a recent log, because writes are blocked until it has caught up. Unless
+    /// the handover is urgent, it must also have no fault, which would make it hand leadership back.
     fn check_handover(&self, handover: Handover) {
         let (follower, peer) = self
             .voters()
@@ -327,7 +327,8 @@ impl Succession {
         probe!("handover_for_slow_wal", cause == HandoverCause::SlowWal);
         probe!("handover_for_bad_links", cause == HandoverCause::BadLinks);
         match cause {
-            // Skip the cooldown: the others may be at fault, in which case this member has the newest log.
+            // Skip the cooldown, because the fault may be on the other members, in which case this member has
+            // the newest log.
             HandoverCause::HearsNobody => probe!("handover_for_silence"),
             HandoverCause::Priority => {
                 probe!("handover_for_priority");

@@ -27,7 +27,7 @@ pub(super) struct CostlyCompares {
     waiting: VecDeque<(Waiting, Box<Evaluation>)>,
     /// The transaction whose evaluation is in a `Job::Compare`.
     running: Option<Waiting>,
-    /// Whether other commands are blocked for the running transaction or, if there is none, for the first
+    /// Whether other commands are blocked until an evaluation finishes: the running one, or else the first
     /// waiting one.
     is_holding: bool,
 }
@@ -120,8 +120,8 @@ impl Engine {
         }
     }
 
-    /// Returns the command that must begin the next entry, if there is one. It stays first until
-    /// `finish_first`.
+    /// Returns the command that must begin the next entry, if there is one. It stays at the front of the
+    /// queue until `finish_first` is called.
     pub(super) fn decide_compares(&mut self) -> Option<Bytes> {
         while self.costly.running.is_none() {
             let (first, _) = self.costly.waiting.front()?;

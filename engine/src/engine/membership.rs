@@ -215,7 +215,7 @@ impl Engine {
         let me = self.config.member;
         if !self.state.is_joining() && !self.state.members().contains_key(&me) {
             self.departure.since.get_or_insert(self.now);
-            // A follower has learned of the commit from its leader.
+            // If another member is the leader, it has already seen the commit of the removal.
             self.departure.is_known_to_peer |= self.raft.leader().is_some_and(|leader| leader != me);
         }
     }
@@ -234,7 +234,7 @@ impl Engine {
     pub(super) fn on_removed(&mut self, from: MemberId) {
         let led_until_then = self.departure.since.is_some() && !self.departure.is_known_to_peer;
         if led_until_then && self.state.members().get(&from).is_some_and(|from| from.is_learner) {
-            // The voters may still need this member's vote.
+            // Ignore a learner's notification, because the voters may still need this member's vote.
             return;
         }
         // I35: the removal is unconfirmed unless it comes from the log or the current leader. Ignoring it is

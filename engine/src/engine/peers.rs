@@ -107,8 +107,8 @@ impl Engine {
             if message.index <= self.raft.last_index() {
                 return self.reject_peer(from, too_new.to_string());
             }
-            // Drop the unreadable entries, and let Raft reject the append as beyond the end of the log. That
-            // rejection is how a member that joins during a downgrade gets its snapshot.
+            // Drop the unreadable entries, and let Raft reject the append as beyond the end of the log. The
+            // rejection makes the leader send a snapshot, which a member that joins during a downgrade needs.
             message.entries.clear();
         }
         if from.is_witness() {

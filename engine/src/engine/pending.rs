@@ -128,7 +128,7 @@ impl Pending {
         self.waiting(id).is_some()
     }
 
-    /// The command as this member has proposed or forwarded it.
+    /// Returns the encoded command of a pending request, as it was proposed or forwarded.
     pub(super) fn command_of(&self, id: RequestId) -> Option<&Encoded> {
         let WaitsFor::Command { command, .. } = &self.waiting(id)?.waits_for else { return None };
         Some(command)

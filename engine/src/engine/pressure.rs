@@ -156,8 +156,9 @@ impl Engine {
         let live_bytes = limit.used_bytes(&self.state, &self.limits, self.state.mvcc.revision());
         let history_bytes_max = match limit {
             Limit::Quota | Limit::Memory => limit_bytes.checked_sub(live_bytes)?,
-            // Files settle at 1.5 times their contents, and compacted history takes a while to be reclaimed.
-            // Compacting less than a file frees nothing.
+            // In steady state, the files take 1.5 times the size of their contents, and compacted history is
+            // reclaimed with a delay. Allow at least two files of history, because compacting less than one
+            // frees no space.
             Limit::Disk => {
                 (limit_bytes.saturating_sub(live_bytes / 2 * 3) / 2).max(2 * self.limits.buffer_bytes)
             }

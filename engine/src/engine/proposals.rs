@@ -189,7 +189,7 @@ impl Engine {
     /// Proposes or forwards a client's command. If it might fail with NOSPACE, it first waits for a read
     /// index, because that error must be linearizable like any other result.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
-        // The only member of a cluster has applied everything that was acknowledged.
+        // In a single-member cluster, every acknowledged write has already been applied locally.
         let is_current = self.state.members().len() == 1 && self.state.applied().0 == self.raft.committed();
         if !is_current && self.may_be_full(&command) && self.raft.leader().is_some() {
             self.read(id, caller, WaitingRead::Write(id, Box::new(command)));

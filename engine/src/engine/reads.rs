@@ -152,7 +152,7 @@ impl Reads {
         self.round.take_if(|round| round.kind == kind)
     }
 
-    /// The keepalives that wait at any stage.
+    /// Iterates over the pending keepalives, whether they are waiting, in a round or confirmed.
     pub(super) fn keepalives(&self) -> impl Iterator<Item = (LeaseId, &Caller)> {
         let in_round = self.round.iter().flat_map(|round| &round.reads);
         let confirmed = self.confirmed.iter().flat_map(|(_, reads)| reads);

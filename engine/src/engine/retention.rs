@@ -28,7 +28,7 @@ impl CatchUpLimit {
     fn push(&mut self, commands: u64) -> u64 {
         self.entries.push_back(commands.max(1));
         self.commands += commands.max(1);
-        // The entry that crosses the limit stays, so that a follower that lacks one large batch needs no
+        // Keep the entry that crosses the limit, so that a follower that lacks only one large batch needs no
         // snapshot.
         while let Some(oldest) =
             self.entries.pop_front_if(|oldest| self.commands - *oldest >= self.commands_max)

@@ -103,8 +103,8 @@ impl StateReplay {
         if entry.index > self.target_index() || entry.index != self.applied_index() + 1 {
             return false;
         }
-        // Index and term identify an entry (Raft's log matching property). Any other was replaced by a later
-        // record.
+        // Index and term identify an entry (Raft's log matching property). An entry with a different term was
+        // overwritten by a later record.
         let is_replaced = self.dropped.terms.at(entry.index) != Some(entry.term);
         probe!("streamed_replay_skipped_replaced_entry", is_replaced);
         !is_replaced

@@ -104,8 +104,8 @@ impl Engine {
                 |proposal| matches!(proposal.command, Command::Membership(change, _) if change == removal),
             )
         };
-        // The leader never proposes such an entry itself, so none remains once it has applied an entry of its
-        // own term.
+        // A leader with a witness never proposes its own removal, so the log has no such unapplied entry once
+        // the leader has applied an entry of its own term.
         let is_new_leader = self.raft.is_leader() && !self.leadership.committed_in_term;
         self.raft.suspend_witness(is_new_leader && self.cluster.peers.has_witness() && is_leaving());
     }

@@ -52,8 +52,8 @@ impl Checksum {
 }
 
 fn append(crc: u32, appended_crc: u32, appended_bytes: u64) -> u32 {
-    // Appending zeros multiplies too. For the low bits of the length, the processor's CRC instruction does
-    // that faster.
+    // Appending n zero bytes multiplies a CRC by x^(8·n). Use that for the low 8 bits of the length, because
+    // the processor's CRC instruction is faster than `multiply`.
     let crc = !crc32c::crc32c_append(!crc, &[0; 256][..usize::from(appended_bytes as u8)]);
     let bits = (8..(u64::BITS - appended_bytes.leading_zeros()) as usize)
         .filter(|bit| appended_bytes >> bit & 1 == 1);

@@ -183,8 +183,8 @@ impl Deadlines {
                 deadline.end_at = now.plus_ms(POSTPONE_MS);
             }
             if deadline.end_at > at {
-                // Renewed since it was queued. It may still be due, but must follow the leases that expired
-                // earlier.
+                // The lease was renewed after it was queued. Requeue it even if it is still due, so that
+                // leases expire in deadline order.
                 deadline.end_queued_at = Some(deadline.end_at);
                 self.ends.insert((deadline.end_at, id));
             } else {

@@ -187,7 +187,7 @@ impl Lessor {
         self.detach_key(id, key);
     }
 
-    /// The memory of the attached keys.
+    /// The memory used by the attached keys, in bytes.
     pub(crate) fn attachments_bytes(&self) -> u64 {
         self.attached.memory_bytes()
     }

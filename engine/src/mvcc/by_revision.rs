@@ -56,13 +56,13 @@ impl Wanted {
 #[derive(Clone, Debug)]
 enum Stage<T> {
     Start,
-    /// A pass over the recent keys, and the key at which it continues.
+    /// Scanning the recent keys. Holds the pass and the next key to scan.
     GatherRecent(Lowest<Position, T>, Vec<u8>),
-    /// The same pass over the packed keys.
+    /// Scanning the packed keys. Holds the pass and the next key to scan.
     GatherPacked(Lowest<Position, T>, Vec<u8>),
-    /// The result of a pass, and the start of the next one, if any.
+    /// Yielding the items of a finished pass. Also holds the start of the next pass, if any.
     Emit(VecDeque<(Position, T)>, Option<Position>),
-    /// The changes from this position on.
+    /// Yielding changes from the history, starting at this position.
     History(Position),
     Done,
 }
@@ -140,7 +140,7 @@ impl ByRevision {
 
 impl<T> InOrder<T> {
     fn new(view: View, wanted: Wanted, item_of: ItemOf<T>, gathered_max: usize) -> InOrder<T> {
-        // The first change has revision 2.
+        // The first change has revision 2, so skip the key index if the history starts before that.
         let stage = if wanted.history.0 > 1 { Stage::Start } else { Stage::History(wanted.history) };
         InOrder { view, wanted, item_of, gathered_max, pass_ends: Vec::new(), stage }
     }

@@ -49,7 +49,7 @@ impl ValueFile {
         self.id.number()
     }
 
-    /// The addresses from its first value to the end of its last.
+    /// The address range from the start of the file's first value to the end of its last.
     pub(crate) fn span(&self) -> Range<u64> {
         let last = self.extents[self.extents.len() - 1];
         self.extents[0].address..last.address + (self.data_bytes - last.offset)

@@ -17,7 +17,7 @@ impl View {
     }
 }
 
-/// The result of one pass so far: an item for each version that it keeps.
+/// A pass in progress, which collects an item for each version in its range.
 #[derive(Clone, Debug)]
 pub(super) struct Lowest<O, T> {
     from: O,
@@ -34,7 +34,7 @@ impl<O: Copy + Ord, T> Lowest<O, T> {
         Lowest { from, until, kept: Vec::new(), kept_max }
     }
 
-    /// Uses the previous pass's buffer. A new one would cost a page fault for every hundred items.
+    /// Reuses the previous pass's buffer. A new buffer would cause a page fault for every hundred items.
     pub(super) fn reusing(self, buffer: Vec<(O, T)>) -> Lowest<O, T> {
         assert!(buffer.is_empty() && self.kept.is_empty(), "a buffer was reused before its items were taken");
         Lowest { kept: buffer, ..self }

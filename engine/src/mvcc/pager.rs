@@ -59,7 +59,7 @@ impl Pager {
         }
     }
 
-    /// The same stub with its local address, if its value has been received.
+    /// Returns a copy of `stub` with the local address of its value, if that value has been received.
     pub(crate) fn find(&self, stub: &RecordRef) -> Option<RecordRef> {
         let at = self.received.binary_search_by_key(&stub.position(), |value| value.position).ok()?;
         let ReceivedValue { hash, address, .. } = self.received[at];

@@ -26,7 +26,7 @@ const STUB: u8 = 0x80;
 /// Set in `Stored::key_length` of a tombstone, so that counting live keys reads only the start of each
 /// record.
 const TOMBSTONE: u32 = 1 << 31;
-/// Five varints, the digest and the length.
+/// The maximum size of a record's tail: five varints, the digest and the length byte.
 const TAIL_BYTES_MAX: usize = 5 * 10 + Digest::BYTES + 1;
 
 /// A main and a sub revision, which totally order all changes.
@@ -47,7 +47,7 @@ pub struct RecordHeader {
     pub lease: LeaseId,
 }
 
-/// A stub's description of its value.
+/// The address, length and checksums of a stub's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct External {
     pub(crate) address: u64,
@@ -270,7 +270,7 @@ impl RecordRef {
         RECORD_OVERHEAD_BYTES + (self.key().len() + self.value_bytes()) as u64
     }
 
-    /// The part of `size_bytes` that is in this record.
+    /// Like `size_bytes`, but excludes the value if the record is a stub.
     pub(crate) fn resident_bytes(&self) -> u64 {
         RECORD_OVERHEAD_BYTES + self.split().0.len() as u64
     }

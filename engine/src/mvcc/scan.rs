@@ -30,7 +30,7 @@ pub struct Scan {
 #[derive(Clone, Debug)]
 enum ScanPosition {
     Start,
-    /// After this key, in scan order.
+    /// The scan continues after this key, in scan order.
     After(Bytes),
     /// The request's limit was reached at this key.
     Full(Bytes),

@@ -34,7 +34,8 @@ pub struct Store {
     sweep: Option<(i64, u32)>,
     /// The number of versions that sweeps have freed. Member-local.
     swept: u64,
-    /// Where the packing that follows a sweep continues, and `swept` when it last started. Member-local.
+    /// The key at which packing continues after a sweep, and the value of `swept` when packing last started.
+    /// Member-local.
     packing: Option<Arc<[u8]>>,
     swept_before_packing: u64,
     /// An upper bound on the compacted bytes that the sweep has not freed yet. Member-local.
@@ -133,7 +134,7 @@ impl Store {
         [kept, charged]
     }
 
-    /// The keys that are packed on this member, and their `Total::resident_bytes`.
+    /// The total size of the keys that are packed on this member, and their `Total::resident_bytes`.
     pub(crate) fn packed(&self) -> (PackedSize, u64) {
         (self.current.index.packed.size(), self.current.index.packed.resident_bytes)
     }

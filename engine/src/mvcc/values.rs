@@ -150,7 +150,7 @@ impl Values {
         })
     }
 
-    /// The number of each value file of this view, and the bytes of its values.
+    /// Iterates over this view's value files, yielding each file's number and the total size of its values.
     pub fn files(&self) -> impl Iterator<Item = (u64, u64)> {
         self.files.iter().flat_map(|files| &files.values).map(|file| (file.id.number(), file.data_bytes))
     }

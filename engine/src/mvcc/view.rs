@@ -72,7 +72,7 @@ impl View {
         Some((whole, of_state(kept, revision, revision)))
     }
 
-    /// The versions that are kept only for watchers of the compacted revision.
+    /// The total of the versions that are kept only for watchers that start at the compacted revision.
     pub(crate) fn transient(&self) -> super::Total {
         self.history.transient_at(self.compacted)
     }

@@ -78,7 +78,7 @@ pub(crate) struct Report {
     pub(crate) is_damaged: bool,
     /// `--leader-priority`.
     pub(crate) priority: u64,
-    /// The members that do not respond to its probes. Empty unless it is measuring its links.
+    /// The peers that do not respond to the sender's probes. Empty unless the sender is measuring its links.
     pub(crate) unreachable: Vec<MemberId>,
     /// Its boot count, from release 0.1.1 on.
     pub(crate) boot: Option<u32>,
@@ -104,9 +104,9 @@ pub(crate) struct Claim {
 /// A member's status in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// A member with this data directory, or with none registered yet.
+    /// The member is registered with the same incarnation, or has not published one yet.
     Member = 0,
-    /// A member with a different data directory.
+    /// The member is registered with a different incarnation.
     OtherDirectory = 1,
     Removed = 2,
     NeverAdded = 3,

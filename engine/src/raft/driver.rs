@@ -120,7 +120,7 @@ pub struct Driver {
     vote_ticks: usize,
     /// Whether persisting a term has taken more than half an election timeout since a leader was last known.
     has_slow_votes: bool,
-    /// The first term since the last one with a leader.
+    /// The first of the consecutive terms without a known leader, used to count failed elections.
     leaderless_term: Option<u64>,
     pinned: Pinned,
     witnesses: Witnesses,

@@ -38,7 +38,7 @@ pub(super) struct LogStore {
     wal: Option<Terms>,
     /// The entries up to this index were removed from the WAL, even if they are still in memory.
     wal_base: u64,
-    /// Consecutive entries from the WAL, while they are being sent.
+    /// Consecutive entries that were read back from the WAL. They are kept only until they are sent.
     lent: VecDeque<Entry>,
 }
 

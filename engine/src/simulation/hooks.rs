@@ -54,7 +54,7 @@ pub enum Tunable {
     ValueCacheBytes,
     /// The bytes written to a value file or an index run at once.
     StorageChunkBytes,
-    /// Small files that are tolerated before they are merged.
+    /// The number of small files above which they are merged.
     SmallFilesMax,
     /// The values that a streamed response loads at once.
     LoadWindowBytes,
@@ -66,7 +66,8 @@ pub enum Tunable {
     RangePieceBytes,
     /// The number of keys scanned for one chunk of a streamed response.
     RangePieceKeys,
-    /// The maximum cost of compares that the leader leaves to apply.
+    /// The maximum cost of compares that are evaluated at apply. The leader evaluates costlier ones
+    /// beforehand.
     AppliedCompareLooks,
     /// The cost of one slice of the compares that the leader evaluates.
     CompareSliceLooks,

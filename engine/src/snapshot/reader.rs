@@ -33,7 +33,7 @@ pub struct Reader {
     header: Option<Header>,
     auth: AuthReader,
     leases: Vec<Lease>,
-    /// The leases of the index runs.
+    /// The leases read from the index runs.
     flushed_leases: BTreeMap<LeaseId, Lease>,
     records: Merge,
     /// The number of records read, excluding those of the index runs.

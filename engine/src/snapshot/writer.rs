@@ -104,14 +104,14 @@ impl Writer {
         Writer { resume_revision, ..self }
     }
 
-    /// Does a bounded part of the work that the next `upcoming` would otherwise do. Returns false once none
-    /// is left.
+    /// Does a bounded amount of index scanning ahead of the next call of `upcoming`. Returns false once there
+    /// is nothing left to scan.
     #[doc(hidden)]
     pub fn prepare(&mut self) -> bool {
         self.by_address.as_mut().is_some_and(ByAddress::scan_step)
     }
 
-    /// The records of the next section of records. For a paged state, load them before each `next_piece`.
+    /// Returns the records that will be written next. For a paged state, load them before each `next_piece`.
     #[doc(hidden)]
     pub fn upcoming(&mut self) -> &mut [RecordRef] {
         if self.upcoming.is_empty() && self.upcoming_stubs.is_empty() && !self.is_manifest {

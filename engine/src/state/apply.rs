@@ -158,8 +158,8 @@ impl State {
         })
     }
 
-    /// Whether keys, compaction, leases, alarms and auth would be the same after these commands from etcd's
-    /// log.
+    /// Whether applying these commands from etcd's log would leave the keys, the compacted revision, the
+    /// leases, the alarms and the auth state unchanged.
     pub fn is_unchanged_by(&self, commands: &[(Caller, Command)]) -> bool {
         let summary = |state: &State| {
             let leases: Vec<_> =
@@ -169,7 +169,8 @@ impl State {
         let mut after = self.clone();
         for (caller, command) in commands {
             if after.alarm_error(command).is_none() && after.authorize(caller, command).is_ok() {
-                // etcd has no limit on compares. Any other rejected command changes nothing there either.
+                // etcd has no limit on compares, so it may have applied a transaction that exceeds the limit
+                // here. Any other rejected command was also rejected by etcd.
                 let outcome = after.run(command, &mut Progress::default(), &mut { u64::MAX });
                 if matches!(outcome, Err(RequestError::TooManyKeysCompared)) {
                     return false;

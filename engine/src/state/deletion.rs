@@ -25,7 +25,7 @@ pub(crate) struct Progress {
     txn: Option<Execution>,
     /// The keys of the lease that is being revoked, and the next one to delete.
     revoke: Option<(LeaseKeys, Bytes)>,
-    /// The number of an expiry's grants that have been processed.
+    /// The number of grants of a `LeaseExpire` command that have been processed.
     expired: usize,
 }
 

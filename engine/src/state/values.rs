@@ -15,7 +15,7 @@ const READ_AHEAD_BYTES: usize = 4 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub struct FilesUpdate {
     pub(crate) files: FileChanges,
-    /// The leases that the index runs now describe, if those have changed.
+    /// The leases stored in the index runs after the update, or `None` if they are unchanged.
     pub(crate) leases: Option<LeaseView>,
 }
 

@@ -49,7 +49,8 @@ pub fn reclaimable_bytes(state: &StateView) -> u64 {
     (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes + lease_bytes(state))
 }
 
-/// The minimum that a cleanup frees on a full disk, however the unreachable values are spread over the files.
+/// A lower bound on the bytes that a cleanup frees on a full disk, regardless of how the unreachable values
+/// are distributed across the files.
 pub fn sparse_bytes(state: &StateView) -> u64 {
     let data_bytes: u64 = state.mvcc.values.files().map(|(_, data_bytes)| data_bytes).sum();
     (data_bytes - data_bytes / FULL_DISK_GARBAGE_DIVISOR).saturating_sub(state.kept.external_bytes)
@@ -66,8 +67,8 @@ pub fn charged_bytes(state: &StateView) -> u64 {
     state.kept.bytes - state.mvcc.transient().bytes
 }
 
-/// The free space that the checkpoint after a delete can need: the live values of two write buffers, and a
-/// tombstone for every key. It is never more than deleting everything would free.
+/// The maximum free space that the checkpoint after a delete needs: the live values of two write buffers, and
+/// a tombstone for every key. It is capped at the space that deleting all keys would free.
 pub fn reserve_bytes(state: &StateView, buffer_bytes: u64) -> u64 {
     (2 * buffer_bytes + state.kept.resident_bytes() / 2).min(state.kept.bytes)
 }
@@ -121,7 +122,7 @@ impl NewIndex {
         }
     }
 
-    /// The next bytes of the run; `None` when only `finish` is left.
+    /// Returns the next chunk of the run, or `None` when it is time to call `finish`.
     pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
         let leases = self.writer.lease_section();
         if leases.is_some() || self.versions.is_done() {
@@ -159,7 +160,7 @@ struct Usage {
 
 /// Adjacent value files, and the values to copy from them into one file.
 pub struct Rewrite {
-    /// Where to read the values.
+    /// Locates the values to copy.
     pub values: Values,
     /// The stubs, in address order.
     pub stubs: Vec<RecordRef>,

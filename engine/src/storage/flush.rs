@@ -106,7 +106,8 @@ impl Flush {
         Ok((size_bytes > 0).then_some(chunk))
     }
 
-    /// The next bytes of the run, once `next_chunk` has returned `None`. `None` when only `finish` is left.
+    /// Returns the next chunk of the run, or `None` when it is time to call `finish`. Call it only after
+    /// `next_chunk` has returned `None`.
     pub fn next_run_chunk(&mut self) -> Option<Vec<u8>> {
         assert!(self.is_verified, "a run was begun before the last chunk of its flush");
         self.run.lease_section().or_else(|| {

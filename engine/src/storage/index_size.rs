@@ -81,7 +81,8 @@ pub(crate) fn deletion_fits(state: &State, command: &Command, limits: &Limits) -
         || state.deletions_max(command).min(state.mvcc.kept.versions) <= deletable_keys(state, limits)
 }
 
-/// The most keys that one command may delete. The packed keys are assumed to be among them.
+/// The maximum number of keys that one command may delete. Assumes the worst case, in which the command
+/// deletes the packed keys first.
 pub(crate) fn deletable_keys(state: &State, limits: &Limits) -> u64 {
     let (kept, packed_keys) = (&state.mvcc.kept, state.mvcc.packed().0.keys);
     let tombstone_bytes = kept.resident_bytes() / kept.versions.max(1) + VERSION_BYTES;

@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn manual_states_the_fractions() {
         let manual = include_str!("../../../docs/thresholds.md");
-        // No cap applies at this size, and every fraction of it is whole.
+        // At this budget, no cap applies and no division has a remainder.
         let whole_bytes = 960 * MIB;
         let (limits, parts) = (Limits::of_budget(whole_bytes), Parts::of(whole_bytes));
         for (size_bytes, text) in [

@@ -13,8 +13,9 @@ use std::sync::Arc;
 /// multiple of the file's size.
 const SEARCHED_FILES_MAX: usize = 64;
 
-/// Replaces the guessed layout of a file, given its values. `guessed` are the files whose layout is still a
-/// guess, which must be relocated in address order. Returns how many kept values it has found.
+/// Replaces the guessed layout of a file by searching its contents, `data`. `guessed` lists the files whose
+/// layout is still a guess; they must be relocated in address order. Returns the number of retained values
+/// found.
 pub fn relocate(state: &mut State, number: u64, data: &[u8], guessed: &[u64]) -> usize {
     let (view, files) = (state.mvcc.current(), state.values().files.as_ref().expect("the state is paged"));
     let at =
@@ -95,7 +96,8 @@ impl<'a> Search<'a> {
     }
 
     fn finish(mut self, guess: &ValueFile) -> ValueFile {
-        // The addresses of the remaining bytes are unknown, and must not reach into the next file.
+        // The addresses of the remaining bytes are unknown. End the file's address range here, so that it
+        // cannot overlap the next file's.
         self.extents.push(Extent { address: self.end.address, offset: guess.data_bytes });
         ValueFile { id: guess.id.clone(), extents: self.extents, data_bytes: guess.data_bytes }
     }

@@ -46,7 +46,7 @@ impl RunWriter {
         RunWriter { v1_entries: Some(Vec::new()), ..RunWriter::default() }
     }
 
-    /// The next bytes of the file, until all lease changes are written.
+    /// Encodes the next section of lease changes. Returns `None` once all are written.
     pub(super) fn lease_section(&mut self) -> Option<Vec<u8>> {
         let payload = lease_payload(&mut self.lease_changes)?;
         self.weight_bytes += payload.len() as u64;
@@ -64,7 +64,7 @@ impl RunWriter {
         }
     }
 
-    /// The next bytes of the file, with the versions since the last call.
+    /// Encodes a section with the versions pushed since the last call.
     pub(super) fn entry_section(&mut self) -> Vec<u8> {
         let mut out = self.preamble();
         match self.v1_entries.as_mut().map(std::mem::take) {

@@ -93,7 +93,7 @@ impl MemoryFiles {
         Ok(Some(response))
     }
 
-    /// The snapshot, the backup, HashKV and Hash.
+    /// Returns the state's snapshot, its etcd backup, and its `HashKV` and `Hash` checksums.
     fn exports(&self, state: &State) -> (Vec<u8>, Vec<u8>, u32, Option<u32>) {
         let snapshot = self.export(meta_of(state), &state.view());
         let (mut export, mut backup) = (Export::new(state.view()), Vec::new());
@@ -222,7 +222,7 @@ fn compare_states(seed: u64) {
     assert_eq!(disk.transfer(&paged).hash(), resident.hash());
 }
 
-/// A flushed state, and the state after each of its commands.
+/// Applies random commands. Returns the final, flushed state, and the state after each command.
 fn random_history(random: &mut Random, disk: &mut MemoryFiles) -> (State, Vec<State>) {
     let (mut state, mut past) = (disk.page(&first_state(1).1), Vec::new());
     for _ in 0..20 + random.below(100) {

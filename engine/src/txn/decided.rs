@@ -38,7 +38,8 @@ fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
         let never = Compare { range, result: CompareResult::Less, operand: CompareOperand::Version(0) };
         return Txn { compares: vec![never], success: other, failure: ops.collect() };
     }
-    // A swap is recognized by a failure branch that differs from the original's.
+    // `restore_results` detects a swap by a changed failure branch, so make sure that it differs from the
+    // original.
     if other == txn.failure {
         other.push(TxnOp::Range(RangeRequest::of(range)));
     }

@@ -60,7 +60,7 @@ impl Execution {
         is_done
     }
 
-    /// The response, which lacks the results of large ranges if there are any.
+    /// Returns the response, or `Unfinished` if any range was deferred.
     pub(crate) fn finish(self) -> Result<TxnResponse, Unfinished> {
         later::finished(self.response)
     }
@@ -229,8 +229,8 @@ struct Runner<'a, 'store> {
 }
 
 impl Runner<'_, '_> {
-    /// Continues with the operation of the last response in `branch`, if any. Returns whether the branch is
-    /// done.
+    /// Runs a branch, resuming the suspended operation if there is one. That operation's response is the last
+    /// in `branch`. Returns whether the branch is done.
     fn run_branch(&mut self, txn: &Txn, path: &Path, branch: &mut TxnResponse<TxnRange>) -> bool {
         let mut suspended = branch.responses.pop();
         for (op, nested) in path.ops(txn).skip(branch.responses.len()) {

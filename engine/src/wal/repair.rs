@@ -42,7 +42,7 @@ pub struct Fragments {
     /// The latest hard state. It and `last` are `None` while a corrupt record may have changed them.
     hard_state: Option<HardState>,
     last: Option<LogPosition>,
-    /// The terms of the entries since the last gap, which no unknown record can have replaced.
+    /// The terms of the entries since the last gap. A lost record cannot have overwritten these entries.
     terms: Option<Terms>,
     /// The ID of each term whose first entry is intact.
     epoch_ids: BTreeMap<u64, EpochId>,
@@ -153,8 +153,8 @@ impl Fragments {
         self.terms = Some(terms);
     }
 
-    /// The history of the newest entry that the intact records show to be committed. `manifests` may supply
-    /// its ID.
+    /// Returns a history that ends at the newest entry that is committed according to the intact records. If
+    /// that entry's epoch ID is lost, it is looked up in `manifests`.
     pub fn committed(&self, manifests: &[History]) -> Option<History> {
         let (index, term) = self.committed?;
         Some(History::ending_in((index, term), self.epoch_ids.get(&term).copied()).identified_by(manifests))

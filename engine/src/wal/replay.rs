@@ -11,7 +11,7 @@ pub struct LogTail {
     pub hard_state: HardState,
     /// The index of the last entry, or 0 if there is none.
     pub last_index: u64,
-    /// Its term.
+    /// The term of the last entry.
     pub last_term: u64,
 }
 

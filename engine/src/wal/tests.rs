@@ -377,7 +377,7 @@ fn segment_must_continue_previous_one() {
     assert_eq!(tail, LogTail { hard_state: hard_state(2, 1), last_index: 3, last_term: 2 });
     assert_eq!(replayed.begin_segment(&header(tail)), Ok(()));
     assert!(replayed.begin_segment(&header(LogTail { last_index: 4, ..tail })).is_err());
-    // The oldest remaining segment. The snapshot covers everything before it.
+    // Start a replay at this segment, as if the earlier ones were removed after a snapshot.
     let mut late = LogReplay::new();
     late.begin_segment(&header(tail)).unwrap();
     late.push(append(None, &[(4, 2)])).unwrap();

@@ -144,7 +144,8 @@ impl Hub {
         self.send_gathered(self.waiting_for(large.revision).filter(is_due).collect(), store);
         for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
             let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
-            // If the watcher has no group yet, its cursor stays, and the revision is prepared again.
+            // A watcher that was added later may have no group. Its cursor is not advanced, so the revision
+            // is prepared again for it.
             if let Some((batch, parts)) = large.parts_for(watcher, &mut self.ready.batches) {
                 let unsent = self.send_parts(slot, batch, &parts, large.revision);
                 self.place(slot, unsent.unwrap_or(large.revision + 1));

@@ -9,7 +9,7 @@ use super::response::{Event, EventBatch, RESPONSE_BYTES};
 use crate::mvcc::{RecordRef, Store};
 use std::collections::BTreeMap;
 
-/// A batch with at least one in this many changes of its window is dense.
+/// A batch is dense if it has at least `1 / DENSE_FACTOR` of its window's changes.
 const DENSE_FACTOR: usize = 8;
 
 /// One response: events `first..end` of a batch.
@@ -43,7 +43,7 @@ pub(super) struct FanOut<'a> {
     window: &'a [RecordRef],
     store: &'a Store,
     fragment_bytes: usize,
-    /// Whether the window has all changes between its first and its last.
+    /// Whether the window has no gaps between its first and last change.
     is_contiguous: bool,
     /// Indexed by `prev_kv`, and then keyed by the positions in the window.
     cuts: [BTreeMap<Vec<u32>, Cut>; 2],
@@ -93,7 +93,8 @@ impl<'a> FanOut<'a> {
 
     fn events(&self, positions: &[u32], prev_kv: bool) -> Vec<Event> {
         let records = positions.iter().map(|at| &self.window[*at as usize]);
-        // Reading the history is many times faster than looking up each key, unless most of it is skipped.
+        // For a dense batch, scanning the history for previous values is many times faster than looking up
+        // each key.
         let is_dense = prev_kv && self.is_contiguous && positions.len() * DENSE_FACTOR >= self.window.len();
         let mut history = is_dense.then(|| self.store.current().superseded_from(self.window[0].position()));
         let event = |record: &RecordRef| {

@@ -20,8 +20,8 @@ use crate::time::Time;
 use crate::watch::{EventRange, WatchEffects, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of watchers that can be rewound in the time of one slice of a large revision. The more watchers
-/// there are, the larger a revision must be for slicing to shorten the pause.
+/// The number of watchers whose rewinding takes as long as one slice of a large revision. Slicing rewinds all
+/// synced watchers, so the revision size at which it pays off grows with their number.
 const REWINDS_PER_SLICE: usize = 1024;
 
 /// All watchers of this member. Member-local: neither replicated nor persisted.

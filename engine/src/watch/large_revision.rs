@@ -67,7 +67,7 @@ impl Group {
         }
     }
 
-    /// All events as one response. `None` if there are none.
+    /// Returns one unfragmented response with all events, or `None` if there are no events.
     fn whole(&self) -> Option<Part> {
         let bytes =
             RESPONSE_BYTES + self.fragments.iter().map(|part| part.bytes - RESPONSE_BYTES).sum::<usize>();
@@ -82,7 +82,7 @@ pub(super) struct LargeRevision {
     next_sub: u32,
     /// The store's compacted revision when the work began.
     compacted_revision: i64,
-    /// Whether its watchers were synced when it was published.
+    /// Whether the revision was just published to synced watchers, rather than read by lagging ones.
     pub(super) is_new: bool,
     groups: Vec<Group>,
     /// The slots in `by_interest` and `by_key` are indices into `groups`.

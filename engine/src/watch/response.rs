@@ -154,9 +154,9 @@ impl WatchRefusal {
     ];
 }
 
-/// The number of consumed but unreported bytes at which the consumer must send `WatchInput::Drained`.
-/// Batching smaller amounts cannot stall a blocked stream, which resumes once its outstanding bytes fall to
-/// the size of one full response, which is larger.
+/// The consumer must send `WatchInput::Drained` once it has this many consumed but unreported bytes. Delaying
+/// smaller amounts cannot stall a blocked stream: the stream resumes once its outstanding bytes fall to the
+/// size of one full response, which exceeds this threshold.
 pub const DRAINED_BYTES_DUE: usize = 64 * 1024;
 
 impl<E> WatchResponse<E> {

@@ -26,14 +26,14 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
             .then_some(last_index + 1)
     };
     let index = relation.fork_index().or(is_passed_over(own, theirs)).or(is_passed_over(theirs, own))?;
-    // A member's log only matters to a history that would accept its incarnation. Any other history rejects
-    // the member, and cannot form a quorum with it.
+    // A fork matters only if the member's incarnation is accepted on the other side. Otherwise that side
+    // rejects the member's messages, and cannot form a quorum with it.
     let is_accepted = match theirs.other {
         Standing::OtherDirectory => own.other == Standing::Member && own.has_quorum,
         _ => own.other != Standing::OtherDirectory,
     };
-    // A superseded history stops in any case, so this one only has to stop if the other has writes after the
-    // fork.
+    // The members of a superseded history always stop. The members of the superseding history must stop only
+    // if the superseded one has writes after the fork.
     let has_no_later_writes = theirs.last_write_index < index;
     let verdict = match (own.has_quorum, theirs.has_quorum) {
         _ if !is_accepted => Verdict::Continue,

@@ -464,7 +464,7 @@ impl Cluster {
     }
 }
 
-/// The sender and the announced fields of the saved snapshot.
+/// The sender and the metadata with which a script announces the saved snapshot.
 pub(super) struct Stranger {
     pub(super) member: u64,
     pub(super) from: u64,

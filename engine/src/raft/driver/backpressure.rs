@@ -44,8 +44,8 @@ impl Driver {
         let log = self.raw.store();
         log.bytes() > self.backlog_bytes_max()
             && log.first() > self.raw.raft.raft_log.applied
-            // If nothing is being applied or written, keep accepting entries: only they can shrink the
-            // backlog.
+            // If nothing is being applied or written, keep accepting entries, because the backlog cannot
+            // shrink without them.
             && (self.applied < self.committed() || !self.in_flight.is_empty())
     }
 

@@ -12,7 +12,7 @@ use crate::time::Time;
 use raft::ProgressState;
 use std::collections::BTreeMap;
 
-/// The size of one read, unless one entry is larger.
+/// The maximum size of one WAL read. A single entry may exceed it.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 /// The number of unacknowledged appends at which the next WAL read for a follower is delayed.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;

@@ -22,7 +22,7 @@ pub(super) struct Failover {
     next_at: Time,
     /// The duration of one round, in which each remaining voter has one campaign slot.
     round_ms: u64,
-    /// When the normal election timeout takes over.
+    /// When the failover ends and the normal election timeout applies again.
     until: Time,
     /// Whether to skip the next campaign slot, because this member would vote for another that is
     /// campaigning.

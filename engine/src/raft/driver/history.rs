@@ -77,8 +77,8 @@ impl Driver {
             .for_each(|entry| entry.data = data.clone());
     }
 
-    /// Returns the first entry of `term` that is in memory. If it is the oldest entry in memory, the term may
-    /// have earlier ones.
+    /// Returns the first entry of `term` that is in memory. If that is the oldest entry in memory, earlier
+    /// entries of the term may have been evicted.
     pub(crate) fn first_entry_of(&self, term: u64) -> Option<LogEntry> {
         let log = &self.raw.raft.raft_log;
         let (mut low, mut high) = (log.first_index().max(self.raw.store().first()), log.last_index() + 1);

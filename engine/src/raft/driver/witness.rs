@@ -64,8 +64,8 @@ struct Feed {
     path: Path,
 }
 
-/// Whether full-sized packets have reached the witness and returned, since the data members stopped being a
-/// quorum.
+/// The state of the test whether full-sized packets get through to the witness and back. The test is repeated
+/// each time the data members stop being a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Path {
     Untested,
@@ -145,7 +145,7 @@ impl Driver {
         self.voters().any(MemberId::is_witness) && self.data_voters().count() <= 2
     }
 
-    /// The highest index on any data voter, and the highest on enough of them for a quorum.
+    /// Returns the highest index that any data voter has, and the highest that a quorum of data voters has.
     fn data_indexes(&self) -> (u64, u64) {
         let matched = self.data_voters().filter_map(|voter| Some(self.has_of_log(voter)?.0));
         let mut matched: Vec<u64> = matched.collect();

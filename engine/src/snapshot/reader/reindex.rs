@@ -159,7 +159,7 @@ impl Reindex {
         backup: Option<&State>,
         has_ended: impl Fn(LeaseId) -> bool,
     ) -> BTreeMap<LeaseId, Lease> {
-        // A backup has no grant numbers.
+        // A backup has no grant numbers, so use 1 as a placeholder.
         let theirs = backup.into_iter().flat_map(|backup| backup.leases.iter());
         let mut leases: BTreeMap<_, _> =
             theirs.map(|lease| (lease.id, Lease { grant_number: 1, ..*lease })).collect();

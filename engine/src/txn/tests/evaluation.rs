@@ -1,4 +1,4 @@
-//! Compares that the leader evaluates in slices while the store changes.
+//! Tests of the leader's incremental evaluation of compares while the store changes.
 
 use super::*;
 use crate::random::Random;

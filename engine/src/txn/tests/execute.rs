@@ -166,7 +166,7 @@ fn writes_update_lease_attachments() {
     let on = |key: &str, lease: i64| put_with(key, PutValue::Set(bytes("x")), PutLease::Set(LeaseId(lease)));
     world.run(&txn(vec![on("a", 5), on("c", 6), on("d", 5)], vec![])).unwrap();
     assert_eq!((world.keys(5), world.keys(6)), (vec!["a".into(), "b".into(), "d".into()], vec!["c".into()]));
-    // Deleted and moved in one transaction.
+    // One transaction deletes keys, moves a key to another lease and detaches another.
     world.run(&txn(vec![delete("a..c"), on("d", 6), on("c", 0)], vec![])).unwrap();
     assert_eq!((world.keys(5), world.keys(6)), (vec![], vec!["d".to_owned()]));
 }
