@@ -86,37 +86,32 @@ fn defaults_are_valid_values() {
     }
 }
 
-fn kind(kind: Kind) -> (&'static str, &'static str) {
-    match kind {
-        Kind::Works => ("works", ""),
-        Kind::MeansNothing(why) => ("ignored", why),
-        Kind::NotBuilt(what) => ("unsupported", what),
+/// A section of the page: a list of the settings that work, and a table of the others.
+fn section(title: &str, settings: impl Iterator<Item = (String, Kind)>) -> String {
+    let (mut working, mut rows) = (Vec::new(), String::new());
+    for (name, kind) in settings {
+        match kind {
+            Kind::Works => working.push(format!("`{name}`")),
+            Kind::MeansNothing(why) => rows.push_str(&format!("| `{name}` | ignored | {why} |\n")),
+            Kind::NotBuilt(what) => rows.push_str(&format!("| `{name}` | unsupported | {what} |\n")),
+        }
     }
-}
-
-fn default(flag: &Flag) -> String {
-    if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) }
+    let mut section = format!("\n### {title}\n");
+    if !working.is_empty() {
+        section.push_str(&format!("\nWorks: {}.\n", working.join(", ")));
+    }
+    if !rows.is_empty() {
+        section.push_str(&format!("\n| Name | Status | Reason |\n| --- | --- | --- |\n{rows}"));
+    }
+    section
 }
 
 /// The part of the page that lists flags and gates, as the table has them.
 fn expected() -> String {
-    let mut page = String::new();
-    for group in GROUPS {
-        page.push_str(&format!(
-            "\n### {}\n\n| Flag | Default | Status | Reason |\n| --- | --- | --- | --- |\n",
-            group.title
-        ));
-        for flag in group.flags {
-            let (word, why) = kind(flag.kind);
-            page.push_str(&format!("| `--{}` | {} | {word} | {why} |\n", flag.name, default(flag)));
-        }
-    }
-    page.push_str("\n### Feature gates\n\n| Gate | Default | Status | Reason |\n| --- | --- | --- | --- |\n");
-    for gate in &GATES {
-        let (word, why) = kind(gate.kind);
-        page.push_str(&format!("| `{}` | `{}` | {word} | {why} |\n", gate.name, gate.default));
-    }
-    page
+    let named = |flag: &Flag| (format!("--{}", flag.name), flag.kind);
+    let groups = GROUPS.iter().map(|group| section(group.title, group.flags.iter().map(named)));
+    let gates = section("Feature gates", GATES.iter().map(|gate| (gate.name.to_owned(), gate.kind)));
+    groups.chain([gates]).collect()
 }
 
 #[test]

@@ -391,7 +391,7 @@ func TestFlagsAreThere(t *testing.T) {
 	}
 	all := install(t, "tls: {clients: {secretName: c}, peers: {secretName: p}}")
 	for flag := range all.flags(t, "detcd-0") {
-		if works := regexp.MustCompile("(?m)^\\| `" + flag + "` \\|.*\\| works \\|"); !works.Match(page) {
+		if works := regexp.MustCompile("(?m)^Works: .*`" + flag + "`"); !works.Match(page) {
 			t.Errorf("%s does nothing", flag)
 		}
 	}
