@@ -40,7 +40,7 @@ pub(crate) fn start<'a>(
             peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
         }
         let config = &settings.server;
-        Box::pin(restore::take_over(config, seed())).await?;
+        Box::pin(restore::etcd_directory::convert_if_etcd(config, seed())).await?;
         let (deps, dialer, starting) = dependencies(settings, disk, metrics, peer_tls)?;
         let options = member_options(settings, may_restart);
         let member = tokio::select! {

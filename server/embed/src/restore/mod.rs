@@ -3,10 +3,10 @@
 //! The whole file is verified before any data is written. No member starts from the directory until the restore has finished, and
 //! an interrupted one can be repeated.
 
+pub(crate) mod etcd_directory;
 mod etcd_request;
 mod etcd_wal;
 pub mod file;
-mod take_over;
 pub(crate) mod unfinished;
 
 use crate::owner::Owner;
@@ -30,7 +30,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use take_over::take_over;
+// The released name.
+pub use etcd_directory::convert_if_etcd as take_over;
 #[doc(hidden)]
 pub use unfinished::Unfinished;
 

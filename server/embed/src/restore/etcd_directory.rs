@@ -26,7 +26,7 @@ const KEPT_WAL: &str = "wal-dir";
 ///
 /// # Errors
 /// The directory cannot be converted and is unchanged; or a write failed, and the next start resumes.
-pub async fn take_over(server: &ServerConfig, seed: u64) -> Result<(), String> {
+pub async fn convert_if_etcd(server: &ServerConfig, seed: u64) -> Result<(), String> {
     let dir = &server.data_dir;
     let [member, moving, kept] = ["member", "member.etcd.tmp", "member.etcd"].map(|name| dir.join(name));
     let database = member.join("snap/db");
