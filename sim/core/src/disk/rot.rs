@@ -220,8 +220,16 @@ impl SimFilesystem {
         }
     }
 
+    /// The durable files, except those that a member has set aside. It never reads those again, so a fault there
+    /// would test nothing.
+    fn files_in_use(&self) -> Vec<PathBuf> {
+        let is_set_aside =
+            |path: &Path| path.iter().any(|name| name.to_string_lossy().starts_with("replaced-"));
+        self.durable_files().into_iter().filter(|path| !is_set_aside(path)).collect()
+    }
+
     fn with_extension(&self, extension: &str) -> Vec<PathBuf> {
-        self.durable_files()
+        self.files_in_use()
             .into_iter()
             .filter(|path| path.extension().is_some_and(|end| end == extension))
             .collect()
@@ -246,7 +254,7 @@ impl SimFilesystem {
     }
 
     fn files_of(&self, file: DamagedFile) -> Vec<PathBuf> {
-        let mut found: Vec<PathBuf> = self.durable_files();
+        let mut found = self.files_in_use();
         found.retain(|path| match file {
             DamagedFile::Log => is_log(path) && path.extension().is_some_and(|end| end == "wal"),
             DamagedFile::Snapshot => is_snapshot(path) && path.extension().is_some_and(|end| end == "snap"),
@@ -337,6 +345,23 @@ mod tests {
             file.sync_data().await.unwrap();
         }
         disk
+    }
+
+    #[test]
+    fn files_that_were_set_aside_are_not_corrupted() {
+        madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
+            let machine = machine();
+            let (disk, kept) = (two_writes(&machine).await, Path::new("/data/replaced-boot-5/member"));
+            disk.create_dir(kept).await.unwrap();
+            let file = disk.create(&kept.join("meta")).await.unwrap();
+            file.write_at(0, vec![1; 1024]).await.unwrap();
+            file.sync_data().await.unwrap();
+            for dir in kept.ancestors() {
+                disk.sync_dir(dir).await.unwrap();
+            }
+            assert!(machine.lock().filesystem.durable_files().contains(&kept.join("meta")));
+            assert_eq!(machine.damage(DamagedFile::Meta, Damage::FlippedBit, 0), None);
+        });
     }
 
     #[test]
