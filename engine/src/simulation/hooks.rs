@@ -88,10 +88,12 @@ pub enum Tunable {
     CompactedRevisionMax,
     /// How long the WAL task is preempted after it has sent vote requests. It is 0 in production.
     WalPreemptionMs,
+    /// How long a lock waiter pauses between its read of the queue and its watch. It is 0 in production.
+    WaiterPreemptionMs,
 }
 
 /// The number of `Tunable` variants.
-const TUNABLES: usize = Tunable::WalPreemptionMs as usize + 1;
+const TUNABLES: usize = Tunable::WaiterPreemptionMs as usize + 1;
 
 thread_local! {
     static IS_ACTIVE: Cell<bool> = const { Cell::new(false) };

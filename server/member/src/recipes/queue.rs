@@ -14,6 +14,7 @@ use detcd_engine::request::{
     RangeRequest, RecordRef, Reply, RequestError, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
     TxnResponse,
 };
+use detcd_engine::tunable;
 use detcd_engine::txn::check;
 use detcd_engine::watch::{WatchCreate, WatchInput, WatchResponse};
 
@@ -115,6 +116,11 @@ impl Queue {
             }
             let Some(before) = before else { return Ok(Some(Reply { revision, term, response: () })) };
             let before = Bytes::copy_from_slice(before.key());
+            // On real threads, the key can be deleted before the watch exists. The simulator needs a pause.
+            let pause_ms: u64 = tunable!(WaiterPreemptionMs, 0);
+            if pause_ms > 0 {
+                member.clock.sleep_until(member.clock.now().plus_ms(pause_ms)).await;
+            }
             wait_for_deletion(member, [place.key.clone(), before], revision + 1).await?;
         }
     }

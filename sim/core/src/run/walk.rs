@@ -103,6 +103,7 @@ impl Walk {
         }
         // The model does not cover the remaining steps, so they run last.
         self.observe_election().await?;
+        self.use_ended_leadership().await?;
         self.contend_for_lock().await?;
         self.remove_members().await
     }

@@ -10,6 +10,7 @@ use crate::plan::Fault;
 use crate::workload::keys::prefix;
 use bytes::Bytes;
 use detcd_engine::request::{LeaseGrantRequest, LeaseId, RangeRequest, Request, RequestError, Response};
+use detcd_engine::simulation::{Tunable, retune};
 use futures_util::FutureExt;
 use futures_util::future::{try_join, try_join_all};
 use madsim::time::{sleep, timeout};
@@ -59,7 +60,28 @@ impl Walk {
         require_equal("an observer", result.map(|(found, _)| found), Ok(values.to_vec()))
     }
 
+    /// Checks that late calls for an ended leadership do not affect a later one with the same key.
+    pub(super) async fn use_ended_leadership(&mut self) -> Result<(), String> {
+        let (place, lease) = (self.leader(), LeaseId(99));
+        let grant = LeaseGrantRequest { id: lease, ttl_secs: LONG_TTL_SECS };
+        self.send_valid(place, Request::LeaseGrant(grant)).await?;
+        let member = self.run.cluster.handle(place).expect("it is present");
+        let campaign = |value: &'static str| recipes::campaign(&member, "chair".into(), lease, value.into());
+        let calls = async {
+            let Acquired { key, create_revision, .. } = campaign("first").await?;
+            let ended = Leadership { key, create_revision, lease };
+            recipes::resign(&member, ended.clone()).await?;
+            campaign("second").await?;
+            let proclaimed = recipes::proclaim(&member, ended.clone(), "late".into()).await;
+            recipes::resign(&member, ended).await?;
+            let leader = recipes::leader(&member, b"chair").await?.response;
+            Ok::<_, Refusal>((proclaimed.err(), Bytes::copy_from_slice(leader.value())))
+        };
+        require_equal("an ended leadership", calls.await, Ok((Some(Refusal::NotLeader), "second".into())))
+    }
+
     pub(super) async fn contend_for_lock(&mut self) -> Result<(), String> {
+        retune(Tunable::WaiterPreemptionMs, Some(self.stream.pick(&[0, 20])));
         let contenders = try_join_all((100..103).map(|id| self.contend(LeaseId(id))));
         let how = |_| Promise::Progress.broken("a client still waits for a lock that every holder releases");
         timeout(self.run.recovery(), contenders).await.map_err(how)?.map(drop)
