@@ -29,5 +29,5 @@ pub(crate) use evaluate::{Evaluator, RangeEncoding};
 pub(crate) use events::{Events, LargeEvents, LazyEvents, QueuedEvents, event_count};
 pub(crate) use load::{MaybeLoaded, Purpose, Source, Unloaded};
 pub use range_chunks::RangeChunks;
-pub(crate) use size::is_small;
+pub(crate) use size::{is_quick_to_lay_out, is_small};
 pub use streamed::{Outgoing, StreamedResponse};

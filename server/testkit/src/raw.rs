@@ -186,13 +186,20 @@ impl Call {
         Ok(End { http, headers, data: self.received.freeze() })
     }
 
-    async fn more(&mut self) -> Result<bool, h2::Error> {
+    /// Waits for the response's headers, which flow control does not hold back.
+    #[doc(hidden)]
+    pub async fn wait_for_head(&mut self) -> Result<(), h2::Error> {
         if let Some(response) = self.response.take() {
             let response = timeout(PATIENCE, response).await.expect("a head of the answer in time")?;
             let (parts, body) = response.into_parts();
             self.head = (parts.status.as_u16(), parts.headers);
             self.body = Some(body);
         }
+        Ok(())
+    }
+
+    async fn more(&mut self) -> Result<bool, h2::Error> {
+        self.wait_for_head().await?;
         let body = self.body.as_mut().unwrap();
         match timeout(PATIENCE, body.data()).await.expect("more of the answer in time") {
             None => Ok(false),

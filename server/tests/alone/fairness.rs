@@ -99,6 +99,44 @@ async fn unread_responses_are_not_materialized() {
     }
 }
 
+/// The memory of waiting responses is bounded whatever their size, and they arrive intact.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn unread_responses_of_any_size_stay_within_the_budget() {
+    let _machine = crate::MACHINE.read().await;
+    const BUDGET_KB: u64 = 128 * 1024;
+    let cluster = Cluster::alone(&[&format!("--memory-budget-bytes={}", BUDGET_KB * 1024)]).await;
+    let member = &cluster.members[0];
+    let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
+    let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range.clone())) };
+    let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
+    for (calls, value_bytes) in [(1500, 120_000), (3000, 50_000)] {
+        let value = "v".repeat(value_bytes);
+        member.kv().put(put("k", value.clone())).await.unwrap();
+        for (method, request) in [(RANGE, framed(&range)), ("/etcdserverpb.KV/Txn", framed(&txn))] {
+            let (mut connection, mut unread) = (Connection::to(member).await, Vec::new());
+            for _ in 0..calls {
+                let mut call = connection.begin(head(method)).await;
+                call.send.send_data(request.clone(), true).unwrap();
+                unread.push(call);
+            }
+            for call in &mut unread {
+                call.wait_for_head().await.unwrap();
+            }
+            let used_kb = member.anon_kb();
+            assert!(
+                used_kb < BUDGET_KB,
+                "{calls} calls of {method} for {value_bytes} bytes take {used_kb} kB"
+            );
+            let last = unread.pop().unwrap();
+            drop(unread);
+            let end = last.end().await.unwrap();
+            assert_eq!(end.code(), Some(0));
+            assert!(end.data.windows(value_bytes).any(|bytes| bytes == value.as_bytes()));
+        }
+    }
+}
+
 /// The chunks of a stream as one answer.
 async fn merged(
     mut merged: pb::RangeResponse,

@@ -110,7 +110,10 @@ impl Answer {
         let stream = respond.send_response(head(StatusCode::OK, encoding), false)?;
         let mut answer = Answer::new(stream, encoding, Rest::Trailers(ok()));
         match answer.begin_message(message) {
-            first if first.len() <= WHOLE_BYTES_MAX => answer.stream.send_data(first, false)?,
+            // `pieces` holds the message's reservation, which must last until the client has room for it.
+            first if first.len() <= WHOLE_BYTES_MAX && answer.pieces.is_none() => {
+                answer.stream.send_data(first, false)?;
+            }
             first => answer.unsent = first,
         }
         Ok(answer)
@@ -138,6 +141,8 @@ impl Answer {
             {
                 let mut whole = BytesMut::from(first);
                 while rest.next_piece(&mut whole) {}
+                // No piece is left, but this keeps the reservation.
+                self.pieces = Some(rest.into_pieces());
                 compressed(whole.freeze(), self.encoding)
             }
             Some(rest) => {

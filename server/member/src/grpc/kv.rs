@@ -6,7 +6,7 @@ use crate::handle::MemberHandle;
 use crate::pb;
 use crate::reads::{
     Items, MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
-    Unloaded, is_small, revocable,
+    Unloaded, is_quick_to_lay_out, is_small, revocable,
 };
 use crate::replies::Completion;
 use crate::wire::error::status;
@@ -138,8 +138,9 @@ impl Service {
         Unloaded { item, source }: Unloaded<Reply>,
     ) -> Result<StreamedResponse, ReadError> {
         let header = self.header(item.revision, item.term);
-        let measured =
-            self.member.run_on_reader(move || StreamedResponse::of_reply(header, item.response)).await;
+        let is_quick = is_quick_to_lay_out(&item.response);
+        let lay_out = move || StreamedResponse::of_reply(header, item.response);
+        let measured = if is_quick { Ok(lay_out()) } else { self.member.run_on_reader(lay_out).await };
         let mut response = measured.map_err(|error| source.reported(error.into()))?;
         response.load_from(source).await?;
         Ok(response)

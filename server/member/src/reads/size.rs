@@ -1,11 +1,15 @@
 //! Decides which responses are small enough to be held in memory as a whole.
 
+use crate::storage::value_store::WINDOW_BYTES_MIN;
 use detcd_engine::request::{RecordRef, Response, TxnOpResponse, TxnResponse};
 use detcd_engine::tunable;
 
 pub(super) const SMALL_BYTES_MAX: usize = 1024 * 1024;
-/// A response up to this size is not counted towards the memory budget.
-pub(super) const UNCOUNTED_BYTES_MAX: usize = 128 * 1024;
+/// A response up to this size is not counted towards the memory budget, because a streamed one may hold as
+/// much.
+pub(super) const UNCOUNTED_BYTES_MAX: usize = WINDOW_BYTES_MIN as usize;
+/// Bounds the time to lay out a response on a client's thread.
+const QUICK_LAYOUT_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) fn small_bytes_max() -> usize {
     tunable!(RangeFoundBytes, SMALL_BYTES_MAX)
@@ -13,7 +17,16 @@ pub(super) fn small_bytes_max() -> usize {
 
 /// Whether a response may be loaded and encoded as a whole. Stops at the first record that exceeds the limit.
 pub(crate) fn is_small(response: &Response) -> bool {
-    let mut room_bytes = small_bytes_max().min(UNCOUNTED_BYTES_MAX);
+    is_within(response, UNCOUNTED_BYTES_MAX)
+}
+
+/// Whether a response has so few records that it needs no reader thread.
+pub(crate) fn is_quick_to_lay_out(response: &Response) -> bool {
+    is_within(response, QUICK_LAYOUT_BYTES_MAX)
+}
+
+fn is_within(response: &Response, limit_bytes: usize) -> bool {
+    let mut room_bytes = small_bytes_max().min(limit_bytes);
     match response {
         Response::DeleteRange(delete) => fits(&delete.prev_kvs, false, &mut room_bytes),
         Response::Txn(txn) => txn_fits(txn, &mut room_bytes),

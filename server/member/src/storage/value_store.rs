@@ -18,7 +18,7 @@ mod stalls;
 mod verify;
 mod write;
 
-pub(crate) use budget::OpenStream;
+pub(crate) use budget::{OpenStream, WINDOW_BYTES_MIN};
 pub(crate) use damage::{Repair, Unreadable, Verdict};
 pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len, window_len_within};
 pub(crate) use read::{Import, OnCorruption, StateError, ValueChunks};

@@ -14,6 +14,8 @@ use tonic::Status;
 
 /// How much of a message is converted at once. Its text waits in memory for the client.
 const PART_BYTES: usize = 24 * 1024;
+/// A message up to this size that was encoded at once is also converted at once, so that its response has a length.
+const WHOLE_BYTES_MAX: usize = 128 * 1024;
 /// A field's key, and its length or number.
 const HEAD_BYTES_MAX: usize = 15;
 
@@ -30,7 +32,8 @@ impl Text {
     pub(super) fn of(framed: Framed, output: MessageDescriptor) -> Result<Text, Status> {
         let mut encoder = Encoder::new(output.clone(), framed.message_bytes());
         let first = framed.first.slice(PREFIX_BYTES..);
-        let Some(rest) = framed.rest else {
+        let is_whole = first.len() == framed.message_bytes() && first.len() <= WHOLE_BYTES_MAX;
+        let Some(rest) = framed.rest.filter(|_| !is_whole) else {
             // The tree of a response to thousands of operations would take a hundred times its size.
             let text = match first.len() <= PART_BYTES {
                 true => DynamicMessage::decode(output, first).map(|message| json::text(&message)),

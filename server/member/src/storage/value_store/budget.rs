@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The minimum window size of a streamed response. Smaller windows would need too many disk reads.
-const WINDOW_BYTES_MIN: u64 = 4 * 1024;
+pub(crate) const WINDOW_BYTES_MIN: u64 = 4 * 1024;
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// A guard that counts as an open streamed response until it is dropped.
