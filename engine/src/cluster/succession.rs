@@ -1,15 +1,17 @@
 //! Decides when a leader hands over leadership, and to which member.
 //!
-//! | Cause | The new leader | Urgent | Effect on the leader |
+//! | Cause | Requirement for the new leader | Urgent | Effect on the leader |
 //! | --- | --- | --- | --- |
-//! | no incoming messages | is in a quorum of others that was alive until then | yes | Raft deposes it |
-//! | a stalled WAL | is much faster, in a quorum of others that has the write | if it lasts | cooldown |
-//! | other stalled work | is much faster | if it persists and blocks other work | cooldown |
-//! | corruption, a full disk | has neither that fault nor a worse one | yes | cooldown |
-//! | a slow WAL | is in a quorum of others that is much faster | no | cooldown |
-//! | bad links | has good links to a quorum | no | cooldown |
-//! | priority | has a higher one, and was equally healthy for a waiting period | no | the period doubles |
-//! | the leader stops or is removed | is any voter with data | yes | the leader exits |
+//! | no incoming messages | belongs to a quorum that was alive | yes | Raft deposes it |
+//! | a stalled WAL | much faster, and its quorum has the write | if it lasts | cooldown |
+//! | other stalled work | much faster | if it persists and blocks other work | cooldown |
+//! | corruption, a full disk | no equal or worse fault | yes | cooldown |
+//! | a slow WAL | belongs to a much faster quorum | no | cooldown |
+//! | bad links | good links to a quorum | no | cooldown |
+//! | priority | higher priority, equal health for a waiting period | no | the period doubles |
+//! | the leader stops or is removed | any voter with data | yes | the leader exits |
+//!
+//! These quorums exclude the old leader.
 //!
 //! Faults are always judged relative to other members, so a fault that all of them share causes no election.
 //! Unless the cause is urgent, the new leader must have no fault at all, and reach every member that the old

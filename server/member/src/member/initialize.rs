@@ -104,7 +104,7 @@ pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalCo
     WalConfig { dir, cluster, member, incarnation, segment_bytes }
 }
 
-/// The minimum term of a member that continues from a backup or from a part of its cluster.
+/// The minimum term of a member after a restore or a quorum recovery.
 ///
 /// Clients such as Patroni reject a cluster whose term decreases, and the lost members may have reached any
 /// term. No cluster sustains one election per second, so the Unix time exceeds every such term. Members need

@@ -23,7 +23,7 @@ pub(super) enum Accident {
     Unmounted {
         returns_live: bool,
     },
-    /// The machine runs on a copy of another machine's volume. Holds its own volume.
+    /// The machine runs on a copy of another machine's volume. The field is its original volume.
     Copied(Box<Volume>),
     Swapped {
         with: usize,
