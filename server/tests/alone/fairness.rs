@@ -137,6 +137,30 @@ async fn unread_responses_of_any_size_stay_within_the_budget() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn unread_range_streams_stay_within_the_budget() {
+    let _machine = crate::MACHINE.read().await;
+    const BUDGET_KB: u64 = 128 * 1024;
+    let cluster = Cluster::alone(&[&format!("--memory-budget-bytes={}", BUDGET_KB * 1024)]).await;
+    let member = &cluster.members[0];
+    for number in 0..200 {
+        member.kv().put(put(key(number), vec![b'v'; 4000])).await.unwrap();
+    }
+    let (mut connection, mut unread) = (Connection::to(member).await, Vec::new());
+    for _ in 0..1000 {
+        let mut call = connection.begin(head("/etcdserverpb.KV/RangeStream")).await;
+        call.send.send_data(framed(&all()), true).unwrap();
+        call.wait_for_head().await.unwrap();
+        unread.push(call);
+    }
+    let mut stream = member.kv().range_stream(all()).await.unwrap().into_inner();
+    let first = stream.message().await.unwrap().unwrap().range_response.unwrap();
+    assert_eq!(merged(first, stream).await.kvs.len(), 200);
+    let used_kb = member.anon_kb();
+    assert!(used_kb < BUDGET_KB, "1,000 unread streams take {used_kb} kB");
+}
+
 /// The chunks of a stream as one answer.
 async fn merged(
     mut merged: pb::RangeResponse,

@@ -154,9 +154,10 @@ async fn next_chunk(
     source: Source,
     mut chunks: RangeChunks,
 ) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), ReadError> {
+    let size_bytes = source.share_bytes();
     let (mut chunk, chunks) = match chunks.looks_at_keys() {
-        true => member.run_on_reader(move || (chunks.next_chunk(), chunks)).await?,
-        false => (chunks.next_chunk(), chunks),
+        true => member.run_on_reader(move || (chunks.next_chunk_within(size_bytes), chunks)).await?,
+        false => (chunks.next_chunk_within(size_bytes), chunks),
     };
     if let Some(response) = chunk.as_mut().and_then(|chunk| chunk.range_response.as_mut()) {
         source.load(response.kvs.as_mut_slice(), Purpose::STREAM).await?;
@@ -184,11 +185,12 @@ impl pb::kv_server::Kv for Service {
         let range = kv::range_stream_request(request.into_inner())?;
         let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
         let (member, has_reservation) = (self.member.clone(), source.has_reservation());
-        let chunks = stream::unfold(Some(chunks), move |chunks| {
+        let chunks = stream::unfold(Some((chunks, source.open_stream())), move |state| {
             let (member, source) = (member.clone(), source.clone());
             async move {
-                match next_chunk(member, source, chunks?).await {
-                    Ok((chunk, chunks)) => Some((Ok(chunk?), Some(chunks))),
+                let (chunks, open) = state?;
+                match next_chunk(member, source, chunks).await {
+                    Ok((chunk, chunks)) => Some((Ok(chunk?), Some((chunks, open)))),
                     Err(refusal) => Some((Err(refusal.into()), None)),
                 }
             }

@@ -137,7 +137,7 @@ impl Source {
         tunable!(LoadWindowBytes, self.store.window_bytes())
     }
 
-    pub(super) fn share_bytes(&self) -> usize {
+    pub(crate) fn share_bytes(&self) -> usize {
         self.store.window_bytes()
     }
 
@@ -195,7 +195,7 @@ impl Source {
         Arc::clone(&self.store)
     }
 
-    pub(super) fn open_stream(&self) -> OpenStream {
+    pub(crate) fn open_stream(&self) -> OpenStream {
         self.store.open_stream()
     }
 

@@ -72,11 +72,16 @@ impl RangeChunks {
 
     /// Returns the next chunk, or `None` after the last.
     pub fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
+        self.next_chunk_within(Self::CHUNK_BYTES)
+    }
+
+    /// Like `next_chunk`, with a lower target size.
+    pub(crate) fn next_chunk_within(&mut self, size_bytes: usize) -> Option<pb::RangeStreamResponse> {
         if self.is_finished {
             return None;
         }
         let (mut kvs, mut bytes): (Vec<KeyValue>, usize) = (Vec::new(), 0);
-        while bytes < Self::CHUNK_BYTES
+        while bytes < size_bytes.min(Self::CHUNK_BYTES)
             && let Some(record) = self.ahead.take()
         {
             let record = key_value(record, self.keys_only);
