@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
 use detcd_codec::frame::{Framed, PREFIX_BYTES};
 use detcd_codec::json;
+use detcd_member::wire::RangeAnswer;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use prost::DecodeError;
@@ -24,22 +25,41 @@ pub(super) type Chunks = BoxStream<'static, Result<Bytes, Status>>;
 
 /// The JSON of one message.
 pub(super) enum Text {
-    Whole(String),
+    Whole(WholeText),
     Pieces(BoxStream<'static, Result<String, Status>>),
 }
 
+/// Keeps the message's memory reservation until the text has been sent.
+pub(super) struct WholeText {
+    text: String,
+    _reservation: Option<Box<RangeAnswer>>,
+}
+
+impl AsRef<[u8]> for WholeText {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
 impl Text {
-    pub(super) fn of(framed: Framed, output: MessageDescriptor) -> Result<Text, Status> {
+    pub(super) fn whole(text: String) -> Text {
+        Text::Whole(WholeText { text, _reservation: None })
+    }
+
+    pub(super) fn of(mut framed: Framed, output: MessageDescriptor) -> Result<Text, Status> {
         let mut encoder = Encoder::new(output.clone(), framed.message_bytes());
         let first = framed.first.slice(PREFIX_BYTES..);
         let is_whole = first.len() == framed.message_bytes() && first.len() <= WHOLE_BYTES_MAX;
-        let Some(rest) = framed.rest.filter(|_| !is_whole) else {
+        let Some(rest) = framed.rest.take_if(|_| !is_whole) else {
             // The tree of a response to thousands of operations would take a hundred times its size.
             let text = match first.len() <= PART_BYTES {
                 true => DynamicMessage::decode(output, first).map(|message| json::text(&message)),
                 false => first.chunks(PART_BYTES).map(|part| encoder.push(first.slice_ref(part))).collect(),
             };
-            return text.map(Text::Whole).map_err(undecodable);
+            return Ok(Text::Whole(WholeText {
+                text: text.map_err(undecodable)?,
+                _reservation: framed.rest,
+            }));
         };
         let pieces = stream::iter([Ok(first)]).chain(rest.into_pieces()).and_then(async |mut piece| {
             // Other clients share this thread.
@@ -60,8 +80,9 @@ impl Text {
         match self {
             Text::Whole(mut message) => {
                 // In place, because the message may be large.
-                message.insert_str(0, "{\"result\":");
-                text(message + "}\n").boxed()
+                message.text.insert_str(0, "{\"result\":");
+                message.text.push_str("}\n");
+                stream::iter([Ok(Bytes::from_owner(message))]).boxed()
             }
             Text::Pieces(pieces) => text("{\"result\":".into())
                 .chain(pieces.map_ok(Bytes::from))

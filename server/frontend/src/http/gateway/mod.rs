@@ -159,7 +159,7 @@ impl Gateway {
                 Ok(answers
                     .next()
                     .await?
-                    .map(|message| (Text::Whole(json::text(&message)).into_line(), answers)))
+                    .map(|message| (Text::whole(json::text(&message)).into_line(), answers)))
             };
             return Ok(lines(stream::try_unfold(answers, next).boxed(), deadline).await);
         }
@@ -218,7 +218,7 @@ impl Gateway {
         call.sent(1, framed.message_bytes());
         call.ended(Code::Ok);
         Ok(match Text::of(framed, output)? {
-            Text::Whole(text) => json_response(Full::new(Bytes::from(text))),
+            Text::Whole(text) => json_response(Full::new(Bytes::from_owner(text))),
             Text::Pieces(pieces) => streamed_response(pieces.map_ok(Bytes::from)),
         })
     }
