@@ -2,7 +2,7 @@
 //!
 //! A large request reserves its whole size before it is read, so partly received requests cannot deadlock. Until then, flow control
 //! stops its sender. If it arrives slowly, it yields its reservation to those that wait, and is then counted at the size that it has
-//! reached. A small write reserves once it has arrived.
+//! reached, or moves to disk. A small write reserves once it has arrived.
 
 use detcd_engine::storage::Limits;
 use detcd_member::memory::{Account, Reservation, Use};
@@ -189,8 +189,8 @@ impl Claim {
         self.reservation.as_ref().is_some_and(Reservation::is_granted).then_some(self.size_bytes)
     }
 
-    /// Whether it has given its reservation to faster requests. The caller may go on reading while it has room to count the
-    /// bytes as unreserved. After that, or once the request is complete, it must call `poll_granted` again.
+    /// Whether it has given its reservation to faster requests. The caller may go on reading while it has room for the bytes,
+    /// on disk or as unreserved memory. After that, or once the request is complete, it must call `poll_granted` again.
     pub fn has_yielded(&self) -> bool {
         self.reservation.is_none()
     }

@@ -8,7 +8,7 @@
 use super::gzip;
 use super::head::Encoding;
 use super::limits::{IDLE_WINDOW_BYTES, TURN_BYTES};
-use super::spill::Spilled;
+use super::spill::{Spill, Spilled};
 use super::stream_window::Frames;
 use super::unread::{Held, Stage, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -54,7 +54,7 @@ pub(super) struct Messages {
     claim: Option<Box<Claim>>,
     /// The claim's message has arrived whole.
     has_arrived: bool,
-    /// What has left `copied` while the claim is queued.
+    /// What has left `copied` while the claim is queued or has yielded.
     spilled: Option<Box<Spilled>>,
     /// What may still be handed over in the present turn.
     turn_left_bytes: usize,
@@ -207,6 +207,15 @@ impl Messages {
             && self.spilled.as_ref().map_or(self.unread.spill().is_some(), |spilled| !spilled.has_failed())
     }
 
+    /// Whether a slow request may go on arriving without a reservation, however little memory is free.
+    fn has_disk_room(&self) -> bool {
+        self.unread.spill().is_some_and(Spill::has_room) && self.can_wait_on_disk()
+    }
+
+    fn is_spilling(&self) -> bool {
+        self.spilled.as_ref().is_some_and(|spilled| spilled.is_writing())
+    }
+
     /// The next message with its prefix, or `None` if the client has ended without one.
     fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         if let Some(length) = self.next_length()? {
@@ -230,11 +239,14 @@ impl Messages {
         if self.has_ended {
             return Poll::Ready(Ok(None));
         }
-        self.release_all_but(0);
-        let held_bytes = self.held_bytes();
+        // The end of the write wakes the call. Until then, flow control keeps its sender from outrunning the disk.
+        if !self.is_spilling() {
+            self.release_all_but(0);
+        }
+        let (held_bytes, has_disk_room) = (self.held_bytes(), self.has_disk_room());
         if let Some(claim) = &mut self.claim {
             let had_yielded = claim.has_yielded();
-            ready!(claim.poll_check(cx, || self.unread.has_room(held_bytes)))?;
+            ready!(claim.poll_check(cx, || has_disk_room || self.unread.has_room(held_bytes)))?;
             if claim.has_yielded() && !had_yielded {
                 // This frees the capacity for the rest.
                 self.copied = BytesMut::from(&self.copied[..]);
@@ -262,7 +274,8 @@ impl Messages {
 
     /// A stream's messages do not wait, because its call can stop reading for ever and would then block the queue.
     fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<Result<(), Status>> {
-        let is_complete = self.held_bytes() >= PREFIX_BYTES + length;
+        let spilled_bytes = self.spilled.as_ref().map_or(0, |spilled| spilled.written_bytes());
+        let is_complete = self.held_bytes() + spilled_bytes >= PREFIX_BYTES + length;
         if self.claim.is_none()
             && self.rules.is_unary
             && let size_bytes = self.inflated_bytes(length)
@@ -272,11 +285,16 @@ impl Messages {
         {
             self.claim = Some(Box::new(Claim::new(memory, size_bytes)));
         }
+        if !is_complete && self.claim.as_ref().is_some_and(|claim| claim.has_yielded()) {
+            if self.has_disk_room() {
+                self.spill_if_needed(cx);
+                return Poll::Ready(Ok(()));
+            } else if self.spilled.is_none() && self.unread.has_room(0) {
+                return Poll::Ready(Ok(()));
+            }
+        }
         let Some(claim) = &mut self.claim else { return Poll::Ready(Ok(())) };
         self.has_arrived |= is_complete || self.has_ended;
-        if claim.has_yielded() && !is_complete && self.unread.has_room(0) {
-            return Poll::Ready(Ok(()));
-        }
         let polled = match (claim.poll_granted(cx), &mut self.spilled) {
             (Poll::Ready(()), None) => Poll::Ready(Ok(())),
             (Poll::Ready(()), Some(spilled)) => spilled.poll_restored(cx, &mut self.copied),
@@ -372,7 +390,7 @@ impl Messages {
                 (Some(None), true) => Stage::Arrived,
                 (Some(Some(_)), false) => Stage::Receiving,
             },
-            is_spilling: self.spilled.as_ref().is_some_and(|spilled| spilled.is_writing()),
+            is_spilling: self.is_spilling(),
         };
         self.unread.update(std::mem::replace(&mut self.counted, held), held);
     }

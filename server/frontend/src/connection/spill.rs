@@ -2,6 +2,8 @@
 //!
 //! A burst over many connections is in the sockets before any client has seen a smaller window. It cannot stay there, because
 //! the rest of each admitted request is behind it, and so are the connection's keepalives.
+//!
+//! Requests that arrive slowly are collected here too, so that they hold no memory while they wait for the network.
 
 mod block_file;
 
@@ -11,8 +13,8 @@ use detcd_codec::frame::PREFIX_BYTES;
 use detcd_codec::request_memory::RESERVED_BYTES_MIN;
 use futures_util::FutureExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{OnceLock, mpsc};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::task::{Context, Poll, ready};
 use std::{io, thread};
 use tokio::sync::oneshot;
@@ -27,12 +29,19 @@ pub struct Spill {
     /// The thread starts at the first use, and ends with the last sender.
     jobs: OnceLock<mpsc::Sender<Job>>,
     next_id: AtomicU64,
+    /// The last write failed, or left less than half of the file's limit.
+    is_crowded: Arc<AtomicBool>,
 }
 
 impl Spill {
     /// For a member with this data directory.
     pub fn new(dir: PathBuf) -> Spill {
-        Spill { dir, jobs: OnceLock::new(), next_id: AtomicU64::new(0) }
+        Spill { dir, jobs: OnceLock::new(), next_id: AtomicU64::new(0), is_crowded: Arc::default() }
+    }
+
+    /// Whether the file can take data that flow control could hold back. The other half is for data that it cannot.
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_crowded.load(Ordering::Relaxed)
     }
 
     /// The message is not written if the file would exceed `file_bytes_max`.
@@ -47,7 +56,8 @@ impl Spill {
             jobs
         });
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        Spilled { jobs: jobs.clone(), id, file_bytes_max, state: State::Idle }
+        let (jobs, is_crowded) = (jobs.clone(), Arc::clone(&self.is_crowded));
+        Spilled { jobs, id, file_bytes_max, is_crowded, written_bytes: 0, state: State::Idle }
     }
 }
 
@@ -57,6 +67,8 @@ pub(super) struct Spilled {
     jobs: mpsc::Sender<Job>,
     id: u64,
     file_bytes_max: u64,
+    is_crowded: Arc<AtomicBool>,
+    written_bytes: usize,
     state: State,
 }
 
@@ -76,6 +88,11 @@ enum State {
 impl Spilled {
     /// A call keeps up to this much in memory.
     pub(super) const KEPT_BYTES_MAX: usize = PREFIX_BYTES + RESERVED_BYTES_MIN;
+
+    /// What has left the call's buffer.
+    pub(super) fn written_bytes(&self) -> usize {
+        self.written_bytes
+    }
 
     pub(super) fn is_writing(&self) -> bool {
         matches!(self.state, State::Writing { .. })
@@ -99,6 +116,7 @@ impl Spilled {
         if let State::Writing { size_bytes, is_written } = &mut self.state {
             self.state = if ready!(is_written.poll_unpin(cx)) == Ok(true) {
                 *buffer = joined([&buffer[..PREFIX_BYTES], &buffer[PREFIX_BYTES + *size_bytes..]]);
+                self.written_bytes += *size_bytes;
                 State::Idle
             } else {
                 State::Failed
@@ -114,10 +132,13 @@ impl Spilled {
             && buffer.len() > Spilled::KEPT_BYTES_MAX
         {
             let (data, file_bytes_max) = (buffer[PREFIX_BYTES..].to_vec(), self.file_bytes_max);
-            self.state = State::Writing {
-                size_bytes: data.len(),
-                is_written: self.run(move |file, id| file.append(id, &data, file_bytes_max)),
-            };
+            let (size_bytes, is_crowded) = (data.len(), Arc::clone(&self.is_crowded));
+            let is_written = self.run(move |file, id| {
+                let is_written = file.append(id, &data, file_bytes_max);
+                is_crowded.store(!is_written || 2 * file.used_bytes() > file_bytes_max, Ordering::Relaxed);
+                is_written
+            });
+            self.state = State::Writing { size_bytes, is_written };
         }
     }
 
@@ -161,6 +182,19 @@ mod tests {
     use std::future::poll_fn;
     use std::task::Waker;
 
+    #[tokio::test]
+    async fn file_has_room_until_half_is_used_or_a_write_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let spill = Spill::new(dir.path().to_owned());
+        for (size_bytes, has_room) in [(8192, true), (8193, false), (8192, true), (20_000, false)] {
+            let (mut spilled, mut buffer) =
+                (spill.begin(16_384), BytesMut::zeroed(PREFIX_BYTES + size_bytes));
+            spilled.store(&mut Context::from_waker(Waker::noop()), &mut buffer);
+            poll_fn(|cx| spilled.poll_written(cx, &mut buffer)).await;
+            assert_eq!(spill.has_room(), has_room, "after a write of {size_bytes} bytes");
+        }
+    }
+
     /// Small budgets fill the file, and every tenth seed has no directory.
     #[tokio::test]
     async fn interleaved_messages_are_intact_even_if_writes_fail() {
@@ -190,6 +224,7 @@ mod tests {
                         expected.extend(data);
                         spilled.store(&mut Context::from_waker(Waker::noop()), buffer);
                         let is_small = buffer.len() <= Spilled::KEPT_BYTES_MAX;
+                        assert_eq!(spilled.written_bytes() + buffer.len(), expected.len(), "{replay}");
                         assert!(is_small || spilled.is_writing() || spilled.has_failed(), "{replay}");
                     }
                 }

@@ -23,6 +23,8 @@ struct Counter {
     stages: [AtomicUsize; 5],
     /// The calls that are moving their data to disk.
     spilling: AtomicUsize,
+    /// For all clients together, the connections that have a call at `Stage::Queued`.
+    crowded_connections: AtomicUsize,
     shared: Option<Unread>,
     /// Set for all clients together, if the process has a data directory.
     spill: Option<Spill>,
@@ -157,14 +159,17 @@ impl Unread {
         self.shared_calls(Stage::Queued) > 0
     }
 
-    /// The stream window that this connection should have. Each waiting request holds one, so they share what may wait in memory.
+    /// The stream window that this connection should have. Each waiting request holds one, so connections share what may wait in
+    /// memory, and each divides its share among its requests.
     pub(super) fn next_window_bytes(&self, current_bytes: u32, is_wide: bool) -> u32 {
         let Some(memory) = &self.0.memory else { return STREAM_WINDOW_BYTES };
         let wanted_bytes = if is_wide { WIDE_WINDOW_BYTES } else { IDLE_WINDOW_BYTES };
         if self.calls(Stage::Queued) == 0 {
             return wanted_bytes;
         }
-        let share_bytes = memory.unspilled_bytes_max() / self.shared_calls(Stage::Queued).max(1);
+        let connections =
+            self.0.shared.as_ref().map_or(1, |all| all.0.crowded_connections.load(Ordering::Relaxed));
+        let share_bytes = memory.unspilled_bytes_max() / (connections * self.calls(Stage::Queued)).max(1);
         let share_bytes = 1_u32 << share_bytes.clamp(1, 1 << 30).ilog2();
         // It grows late, so that it does not change with every request.
         current_bytes.clamp(share_bytes / 2, share_bytes).clamp(CROWDED_WINDOW_BYTES, wanted_bytes)
@@ -179,12 +184,17 @@ impl Unread {
         if old == new {
             return;
         }
+        let was_crowded = self.calls(Stage::Queued) > 0;
         for (stage, change) in [(old.stage, usize::MAX), (new.stage, 1)] {
             if old.stage != new.stage && stage != Stage::Unreserved {
                 for group in [Some(self), self.0.shared.as_ref()].into_iter().flatten() {
                     group.0.stages[stage as usize].fetch_add(change, Ordering::Relaxed);
                 }
             }
+        }
+        let is_crowded = self.calls(Stage::Queued) > 0;
+        if let Some(all) = self.0.shared.as_ref().filter(|_| is_crowded != was_crowded) {
+            all.0.crowded_connections.fetch_add(if is_crowded { 1 } else { usize::MAX }, Ordering::Relaxed);
         }
         let opened_bytes = |held: Held| if held.stage == Stage::Opened { CALL_BYTES } else { 0 };
         if let Some(memory) = self.0.memory.as_ref().filter(|_| opened_bytes(old) != opened_bytes(new)) {
@@ -261,6 +271,22 @@ mod tests {
         }
         (1..5000).for_each(|_| bulk.update(queued, unread(0)));
         assert_eq!(bulk.next_window_bytes(window_bytes, false), IDLE_WINDOW_BYTES);
+    }
+
+    #[test]
+    fn connections_share_the_memory_for_windows_equally() {
+        let memory = RequestMemory::new(256 << 20);
+        let shared = Unread::within(memory.clone(), None);
+        let connections = [(); 64].map(|()| shared.share(usize::MAX));
+        let (queued, [single, bulk @ ..]) = (Held { stage: Stage::Queued, ..unread(5) }, &connections);
+        single.update(unread(0), queued);
+        bulk.iter().cycle().take(63 * 32).for_each(|bulk| bulk.update(unread(0), queued));
+        let window_bytes =
+            |connection: &Unread| connection.next_window_bytes(WIDE_WINDOW_BYTES, true) as usize;
+        let share_bytes = memory.unspilled_bytes_max() / 64;
+        assert_eq!((window_bytes(single), window_bytes(&bulk[0])), (share_bytes, share_bytes / 32));
+        bulk.iter().cycle().take(63 * 32).for_each(|bulk| bulk.update(queued, unread(0)));
+        assert_eq!(window_bytes(single), WIDE_WINDOW_BYTES as usize);
     }
 
     #[test]

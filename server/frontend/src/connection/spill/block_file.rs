@@ -35,6 +35,10 @@ impl BlockFile {
         BlockFile { dir, file, size_bytes, free_offsets, strings, warned_at }
     }
 
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.size_bytes - (self.free_offsets.len() * BLOCK_BYTES) as u64
+    }
+
     /// Returns whether it has appended the data. If not, the string is unchanged.
     pub(super) fn append(&mut self, id: u64, data: &[u8], size_bytes_max: u64) -> bool {
         let Err(error) = self.try_append(id, data, size_bytes_max) else { return true };
