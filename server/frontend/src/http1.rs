@@ -45,12 +45,12 @@ pub(crate) async fn serve(
     let (upgraded, grace) = (Mutex::new(None), Grace::default());
     let answer = service_fn(|mut request: Request<Incoming>| {
         let (http, audited, upgraded) = (Arc::clone(&http), audited.clone(), &upgraded);
-        let answering = grace.begin(request.uri().path());
+        let (answering, grace) = (grace.begin(request.uri().path()), grace.clone());
         async move {
             let upgrade = hyper::upgrade::on(&mut request);
             request.extensions_mut().insert(remote);
             let (parts, body) = request.into_parts();
-            let body = SharedBody::new(body);
+            let body = SharedBody::new(body, grace);
             let mut response: Response<Body> = audit_log::audited(
                 audited.as_ref(),
                 parts.uri.path(),

@@ -6,21 +6,31 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// How long a response may take to begin or to continue.
 const GRACE_MS: u64 = 10_000;
 /// The same for a call that can wait for ever. A lock must not go to a client that has given up.
 const WAITING_GRACE_MS: u64 = 250;
 const WAITING_ROUTES: [&str; 4] = ["/watch", "/lock/lock", "/election/campaign", "/election/observe"];
+/// For a request whose body is cut short, and which may hold memory that others need. It is not 0, because hyper reads the end of
+/// the input before the handler has taken the last chunk.
+const TRUNCATED_GRACE_MS: u64 = 20;
 
-/// The grace of the request that is being answered, or 0.
+/// How late the end of the input is reported.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Grace(Arc<AtomicU64>);
+pub(super) struct Grace(Arc<Progress>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The grace of the request that is being answered, or 0.
+    grace_ms: AtomicU64,
+    awaits_body: AtomicBool,
+}
 
 /// Ends the grace when it is dropped with the response.
 pub(super) struct Answering(Grace);
@@ -28,14 +38,25 @@ pub(super) struct Answering(Grace);
 impl Grace {
     pub(super) fn begin(&self, path: &str) -> Answering {
         let may_wait = WAITING_ROUTES.iter().any(|route| path.ends_with(route));
-        self.0.store(if may_wait { WAITING_GRACE_MS } else { GRACE_MS }, Ordering::Relaxed);
+        self.0.grace_ms.store(if may_wait { WAITING_GRACE_MS } else { GRACE_MS }, Ordering::Relaxed);
+        self.set_awaits_body(false);
         Answering(self.clone())
+    }
+
+    /// Says whether the handler waits for more of the request's body.
+    pub(super) fn set_awaits_body(&self, awaits_body: bool) {
+        self.0.awaits_body.store(awaits_body, Ordering::Relaxed);
+    }
+
+    fn current_ms(&self) -> u64 {
+        let grace_ms = self.0.grace_ms.load(Ordering::Relaxed);
+        if self.0.awaits_body.load(Ordering::Relaxed) { grace_ms.min(TRUNCATED_GRACE_MS) } else { grace_ms }
     }
 }
 
 impl Drop for Answering {
     fn drop(&mut self) {
-        self.0.0.store(0, Ordering::Relaxed);
+        self.0.0.grace_ms.store(0, Ordering::Relaxed);
     }
 }
 
@@ -44,18 +65,19 @@ pub(super) struct HalfClose<S> {
     grace: Grace,
     /// The end of a response waits for the socket. That fails by itself if the client has gone.
     is_blocked: bool,
-    ends_at: Option<Pin<Box<Sleep>>>,
+    /// When the input ended or the response last made progress, and the timer for the grace after that.
+    ended: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl<S> HalfClose<S> {
     pub(super) fn new(socket: S, grace: Grace) -> HalfClose<S> {
-        HalfClose { socket, grace, is_blocked: false, ends_at: None }
+        HalfClose { socket, grace, is_blocked: false, ended: None }
     }
 
     fn note_write<T>(&mut self, cx: &Context<'_>, polled: Poll<T>) -> Poll<T> {
         self.is_blocked = polled.is_pending();
         // The reader must look again, because the response may be complete now.
-        if polled.is_ready() && self.ends_at.take().is_some() {
+        if polled.is_ready() && self.ended.take().is_some() {
             cx.waker().wake_by_ref();
         }
         polled
@@ -75,11 +97,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClose<S> {
             // A TLS client has sent no close_notify.
             Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
         };
-        let grace_ms = if self.is_blocked { GRACE_MS } else { self.grace.0.load(Ordering::Relaxed) };
+        let grace_ms = if self.is_blocked { GRACE_MS } else { self.grace.current_ms() };
         if has_ended && grace_ms > 0 {
-            let ends_at =
-                self.ends_at.get_or_insert_with(|| Box::pin(sleep(Duration::from_millis(grace_ms))));
-            ready!(ends_at.as_mut().poll(cx));
+            let (since, timer) =
+                self.ended.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(Duration::ZERO))));
+            let ends_at = *since + Duration::from_millis(grace_ms);
+            if timer.deadline() != ends_at {
+                timer.as_mut().reset(ends_at);
+            }
+            ready!(timer.as_mut().poll(cx));
         }
         Poll::Ready(read)
     }

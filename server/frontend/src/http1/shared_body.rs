@@ -3,6 +3,7 @@
 //! The gateway stops at the end of a JSON value, which comes before the last chunk of a chunked body. hyper closes a connection
 //! whose body was dropped unfinished, without telling the client.
 
+use super::half_close::Grace;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
@@ -19,23 +20,26 @@ const DISCARDED_BYTES_MAX: usize = 256 * 1024;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(super) struct SharedBody(Arc<Mutex<Incoming>>);
+pub(super) struct SharedBody {
+    body: Arc<Mutex<Incoming>>,
+    grace: Grace,
+}
 
 impl SharedBody {
-    pub(super) fn new(body: Incoming) -> SharedBody {
-        SharedBody(Arc::new(Mutex::new(body)))
+    pub(super) fn new(body: Incoming, grace: Grace) -> SharedBody {
+        SharedBody { body: Arc::new(Mutex::new(body)), grace }
     }
 
     /// Returns false if the connection has to be closed. A body that a streaming call still reads is left alone.
     pub(super) async fn discard_rest(self) -> bool {
-        if Arc::strong_count(&self.0) > 1 || self.is_end_stream() {
+        if Arc::strong_count(&self.body) > 1 || self.is_end_stream() {
             return true;
         }
         matches!(timeout(DISCARD_TIMEOUT, Limited::new(self, DISCARDED_BYTES_MAX).collect()).await, Ok(Ok(_)))
     }
 
     fn lock(&self) -> MutexGuard<'_, Incoming> {
-        self.0.lock().expect("no panic while it is held")
+        self.body.lock().expect("no panic while it is held")
     }
 }
 
@@ -47,7 +51,9 @@ impl Body for SharedBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut *self.lock()).poll_frame(cx)
+        let polled = Pin::new(&mut *self.lock()).poll_frame(cx);
+        self.grace.set_awaits_body(polled.is_pending());
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -156,23 +156,51 @@ async fn open_streams_continue_beside_more_calls_than_can_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stalled_senders_release_request_memory() {
+async fn stalled_requests_wait_on_disk_and_succeed() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
-    let mut stalled = Vec::new();
-    // Together they send more than can be kept without a reservation.
-    for _ in 0..16 {
+    let value = Vec::from_iter((0..1_500_000_u32).map(|at| (at % 251) as u8));
+    let (request, mut stalled) = (framed(&put("key/stalled", value.clone())), Vec::new());
+    let [sent, next, last] = [0..1_400_000, 1_400_000..1_450_000, 1_450_000..request.len()];
+    // Together they send more than can be kept in memory.
+    for _ in 0..40 {
         let mut call = Connection::to(member).await.begin(head(PUT)).await;
         // More than one stream window, so this returns only once the member reads the request.
-        call.send_in_pieces(framed_bytes(0, &vec![0; 2 * MIB]).slice(..2 * MIB), 16 * 1024).await;
-        stalled.push(Box::pin(call.end()));
+        call.send_in_pieces(request.slice(sent.clone()), 16 * 1024).await;
+        stalled.push(call);
     }
-    let mut connection = Connection::to(member).await;
-    connection.still_serves().await;
-    let end = connection.call(head(PUT), framed(&put("key/large", vec![7; MIB]))).await;
+    member.kv().put(put("key/large", vec![7; MIB])).await.unwrap();
+    for call in &mut stalled {
+        call.send_in_pieces(request.slice(next.clone()), 16 * 1024).await;
+    }
+    for mut call in stalled {
+        call.send.send_data(request.slice(last.clone()), true).unwrap();
+        let end = call.end().await.unwrap();
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+        let stored = member.kv().range(local_range("key/stalled")).await.unwrap().into_inner();
+        assert!(stored.kvs[0].value() == value);
+    }
+}
+
+/// The gateway cannot move a request to disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_json_senders_release_request_memory() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    let sent_bytes = 2_000_000;
+    let start = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n", sent_bytes + 1);
+    let post = format!("{start}{{\"value\":\"{}", "A".repeat(sent_bytes - 10));
+    // Together they send more than can be kept without a reservation.
+    let mut stalled = Vec::new();
+    for _ in 0..60 {
+        let socket = TcpStream::connect(address(&member.client_url)).await.unwrap();
+        stalled.push(Box::pin(say(socket, &post)));
+    }
+    let (ended, ..) = futures_util::future::select_all(stalled).await;
+    assert!(ended.status == 503 && format!("{ended:?}").contains("did not arrive"), "{ended:?}");
+    // The others have closed their connections, so this need not wait for their eviction.
+    let end = Connection::to(member).await.call(head(PUT), framed(&put("key/large", vec![7; MIB]))).await;
     assert_eq!(end.code(), Some(0), "{}", end.text());
-    let ended = futures_util::future::select_all(stalled).await.0.unwrap();
-    assert!(ended.code() == Some(14) && ended.text().contains("did not arrive"), "{ended:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
