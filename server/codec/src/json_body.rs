@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
 /// The longest silence within the first message.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -96,6 +96,11 @@ struct Scan {
     is_escaped: bool,
 }
 
+/// A body that is cut short is the client's error, as in etcd. The transport reports it without a code.
+fn read_error(status: Status) -> Status {
+    if status.code() == Code::Unknown { Status::invalid_argument("unexpected EOF") } else { status }
+}
+
 impl Messages {
     pub fn new(
         body: Body,
@@ -138,6 +143,7 @@ impl Messages {
         let silence_max = if self.is_first { SILENCE_MAX } else { Duration::MAX };
         loop {
             if let Some(end) = self.scan.end(&self.read) {
+                self.claim.iter_mut().for_each(Claim::note_complete);
                 self.wait_for_memory().await;
                 let text = self.take(end);
                 return self.encoded(&text).map(Some);
@@ -199,7 +205,7 @@ impl Messages {
                     (polled, _) => polled.map(Either::Left),
                 });
             match timeout(silence_left, frame_or_check).await {
-                Ok(Either::Left(frame)) => return frame.transpose(),
+                Ok(Either::Left(frame)) => return frame.transpose().map_err(read_error),
                 Ok(Either::Right(checked)) => checked?,
                 Err(_) => return Err(Status::deadline_exceeded("timed out reading the request body")),
             }

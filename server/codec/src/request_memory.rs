@@ -203,6 +203,14 @@ impl Claim {
         polled
     }
 
+    /// Call once the request has arrived whole. If it has yielded, it now precedes the requests that have had no turn, each of
+    /// which may be slow too.
+    pub fn note_complete(&mut self) {
+        if self.yielded_at.take().is_some() {
+            self.reservation().promote();
+        }
+    }
+
     /// Call for each piece of the request.
     pub fn note_arrival(&self) {
         self.connection.arrivals.fetch_add(1, Ordering::Relaxed);

@@ -176,6 +176,14 @@ impl Reservation {
         if self.is_granted() { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Moves it to the front of its queue. Only for work that has had its turn and gave the memory back, or
+    /// others could starve.
+    pub fn promote(&mut self) {
+        if let ReservationState::Queued(ticket) = &mut self.place {
+            *ticket = self.account.ledger().promote(self.purpose, self.size_bytes, *ticket);
+        }
+    }
+
     /// Releases all but `size_bytes` of the reservation.
     pub(crate) fn shrink_to(&mut self, size_bytes: u64) {
         assert!(self.is_granted(), "a reservation of {} bytes shrinks while it waits", self.size_bytes);

@@ -24,6 +24,17 @@ fn stalled_request_is_evicted_only_under_memory_contention() {
 }
 
 #[test]
+fn request_that_has_yielded_goes_first_once_it_is_complete() {
+    let memory = RequestMemory::new(8 << 20);
+    let [mut slow, mut second, mut third] = [(); 3].map(|()| Claim::new(&memory.for_connection(), MIB));
+    assert!(is_granted(&mut slow) && !slow.check_stalled(true) && is_granted(&mut second));
+    third.note_complete();
+    slow.note_complete();
+    drop(second);
+    assert!(is_granted(&mut slow) && !is_granted(&mut third));
+}
+
+#[test]
 fn slow_request_yields_memory_to_waiter_once() {
     let memory = RequestMemory::new(8 << 20);
     let mut slow = Claim::new(&memory.for_connection(), MIB);

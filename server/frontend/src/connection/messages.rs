@@ -295,6 +295,9 @@ impl Messages {
         }
         let Some(claim) = &mut self.claim else { return Poll::Ready(Ok(())) };
         self.has_arrived |= is_complete || self.has_ended;
+        if self.has_arrived {
+            claim.note_complete();
+        }
         let polled = match (claim.poll_granted(cx), &mut self.spilled) {
             (Poll::Ready(()), None) => Poll::Ready(Ok(())),
             (Poll::Ready(()), Some(spilled)) => spilled.poll_restored(cx, &mut self.copied),

@@ -84,6 +84,15 @@ impl<T> FairQueue<T> {
         ticket
     }
 
+    /// Moves an item ahead of all that have not been promoted, and returns its new ticket. Nothing starves
+    /// if each promotion follows a regular turn.
+    pub(crate) fn promote(&mut self, ticket: Ticket) -> Ticket {
+        let waiting = self.waiting.remove(&ticket).expect("the ticket is queued");
+        let promoted = Ticket { finish: 0, ..ticket };
+        self.waiting.insert(promoted, waiting);
+        promoted
+    }
+
     /// The next item and its size.
     pub(crate) fn first(&self) -> Option<(Ticket, u64)> {
         self.waiting.first_key_value().map(|(ticket, next)| (*ticket, next.bytes))
@@ -92,7 +101,7 @@ impl<T> FairQueue<T> {
     /// Takes the next item if `fits` accepts its size.
     pub(crate) fn pop_if(&mut self, fits: impl FnOnce(u64) -> bool) -> Option<T> {
         let (&ticket, _) = self.waiting.first_key_value().filter(|(_, next)| fits(next.bytes))?;
-        self.now = ticket.finish;
+        self.now = self.now.max(ticket.finish);
         self.remove(ticket)
     }
 

@@ -112,6 +112,16 @@ impl Ledger {
         ReservationState::Queued(ticket)
     }
 
+    /// Moves a reservation to the front of its queue, unless it has been granted.
+    pub(super) fn promote(&mut self, purpose: Use, size_bytes: u64, ticket: Ticket) -> Ticket {
+        let part = &mut self.parts[purpose as usize];
+        let Some(waker) = part.waiting.remove(&(size_bytes, ticket)) else { return ticket };
+        let ticket = part.queue.promote(ticket);
+        part.waiting.insert((size_bytes, ticket), waker);
+        self.grant_waiting();
+        ticket
+    }
+
     /// Polls a queued reservation. If it is still waiting, stores `waker`.
     pub(super) fn poll_reservation(
         &mut self,

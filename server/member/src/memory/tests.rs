@@ -90,8 +90,12 @@ impl Clients {
                 account.unreserved_bytes.store(random.below(3) * random.below(9000), Ordering::Relaxed);
                 account.ledger().grant_waiting();
             }
-            2..=12 => arrive(random),
+            2..=11 => arrive(random),
             _ if all.is_empty() => {}
+            12 => {
+                let place = random.below(all.len() as u64) as usize;
+                all[place].0.promote();
+            }
             choice => {
                 let place = random.below(all.len() as u64) as usize;
                 let (reservation, _, is_slow) = &all[place];

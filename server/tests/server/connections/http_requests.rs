@@ -74,6 +74,11 @@ async fn half_closed_client_receives_full_response() {
     }
     let all = post("/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#).await;
     assert!(all.body.len() > 6 * value.len() && all.body.ends_with("\r\n0\r\n\r\n"), "{}", all.head);
+    let mut stream = TcpStream::connect(address(&member.client_url)).await.unwrap();
+    stream.write_all(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n{").await.unwrap();
+    stream.shutdown().await.unwrap();
+    let truncated = say(stream, "").await;
+    assert!(truncated.status == 400 && truncated.body.contains("unexpected EOF"), "{truncated:?}");
     // It looks like a client that has gone, so its watch must end.
     post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#).await;
 }
