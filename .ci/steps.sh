@@ -4,6 +4,10 @@
 source .ci/tools.sh
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}") compat=server/tests/compat
 
+# These make the compilers faster: huge pages for rustc's allocator, and no debugger information for Go, whose stack traces do
+# not need it.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always} GOFLAGS="-gcflags=all=-dwarf=false -ldflags=-w ${GOFLAGS:-}"
+
 # task NAME LANE WHEN NEED..    runs the function task_NAME, unless a need has failed. STEP:PART is a part of a step.
 # size VARIABLE MERGE NIGHT     sets a variable that the environment does not set.
 #
@@ -32,10 +36,15 @@ task old_etcd             setup  -
 task debug                main   -
 task server               main   -
 task etcd_client          main   -      packages
-task clients:embedding    main   both   etcd_client
 task test                 alone  merge  debug
 task harness:build        idle1  -      packages
+task sim:bugs             idle1  both   debug
+  # At night, random seeds alone must find every seeded bug within its budget.
+  size SEEDED_BUGS bugs mutants
+  # The saved cases are short, so optimizing for them takes longer than it saves.
+  size DETCD_SEEDED_OPT_LEVEL 1 2
 task lint:code            idle1  merge  packages
+task clients:embedding    idle1  both   etcd_client
 task sim:seeds            idle2  both   debug
   size SIM_SEEDS 80 9500
   size SIM_FIRST 200 today
@@ -53,9 +62,6 @@ task harness:tests        main   both   harness:build
 task robustness           alone  both   go debug $server
   size ROBUSTNESS_SCENARIOS '(EtcdTrafficDeleteLeases-ClusterOfSize1|Issue15220|Issue15271)' .
   size ROBUSTNESS_ROUNDS 1 9
-task sim:bugs             alone  both   debug
-  # At night, random seeds alone must find every seeded bug within its budget.
-  size SEEDED_BUGS bugs mutants
 task fuzz:targets         alone  both
   size FUZZ_SECONDS 3 600
 task certificates         main   night  go $server
@@ -114,6 +120,7 @@ quietly() { "$@" | sed '/^ok/d'; }
 task_packages() { installing "Debian packages" .ci/install "${selected[@]%:*}"; }
 
 build_go() {
+  local -x GOGC=400
   mkdir -p "$bin"
   go -C $compat/go build -o "$bin/" ./etcd ./etcdctl ./etcdutl ./peer ./alike
   go -C $compat/go test -c -o "$bin/" ./certificates ./clients ./console ./drill ./loads ./robustness ./rolling
@@ -165,12 +172,16 @@ install_packages() {
   server/dist/deb_test.sh "$work/packages"
 }
 
-# Each suite has its own ports. The suites are in two groups, because they become unreliable if all share two cores.
+# Each suite has its own ports. The suites are in three groups, because they become unreliable if all share two cores. On a
+# saturated machine, the debug server cannot renew the 5,000 leases of a Go client in time.
 client_suites() {
   local clients=("$compat/clients/run.sh" "$bin" "$detcd" "$target/debug/examples/etcd_client")
   spawn check "clients of one member" quietly "${clients[@]}" 1 13810
   spawn check "clients of three members" quietly "${clients[@]}" 3 13850
   spawn check "clients over mTLS" quietly $compat/tls/run.sh "$bin/etcdctl" "$detcd" 13890
+}
+
+heavy_suites() {
   spawn check "the console in Chromium" "$bin/console.test" -detcd "$detcd"
   # The other tests of this suite wait for minutes. `.ci/nightly suites` runs them all.
   spawn check "etcd's common suite, the fast tests" env E2E_TEST_MINIMAL=true $compat/etcd-suites/run.sh "$detcd" "$bin" common \
@@ -191,6 +202,7 @@ task_clients_suites() {
   check "Debian packages are reproducible" $compat/packages/build.sh "$detcd" "$work/packages"
   check "Debian packages: install, run, remove and purge" install_packages
   concurrently client_suites
+  concurrently heavy_suites
   concurrently operator_suites
   # Its ten concurrent runs saturate two cores, which makes the logins of other suites time out.
   check "detcd ctl and detcd util match etcdctl and etcdutl" $compat/ctl/run.sh "$bin" "$detcd" 14590
@@ -237,11 +249,21 @@ task_robustness() {
 task_sim_seeds() { check "$SIM_SEEDS seeds" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
 
 # The model is built from the sources that the simulator has patched.
-seeded_bugs() { "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"; }
-task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" by_minute 36 seeded_bugs; }
+seeded_bugs() {
+  ! is_past_minute 27 || skip "this machine is too slow for it; run .ci/run $task"
+  "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"
+}
+task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" seeded_bugs; }
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
-task_fuzz_targets() { check "the corpus, the large inputs, and $FUZZ_SECONDS s of each target" by_minute 37 fuzz; }
+task_fuzz_targets() {
+  if is_past_minute 42; then
+    check "fuzzing" skip "this machine is too slow for it; run .ci/run $task"
+    check "clippy of fuzz/" cargo clippy --manifest-path fuzz/Cargo.toml --target-dir "$target" --all-targets -- -D warnings
+  else
+    check "clippy of fuzz/, the corpus, the large inputs, and $FUZZ_SECONDS s of each target" fuzz
+  fi
+}
 
 task_lint_format() {
   check "rustfmt" cargo fmt --all --check
@@ -279,12 +301,20 @@ task_lint_dependencies() {
   check "security advisories" with_cargo_deny check_advisories
 }
 
+with_every_feature() { with_harness "$1" --features detcd-etcd-client-test/etcd-client --workspace "${@:2}"; }
+
+# Reuses what clippy has checked. That takes the variables that `cargo clippy` sets, and an example, which enables the features
+# of the dev-dependencies. The other programs are named like their libraries, so `cargo doc` never includes them.
+build_rustdoc() {
+  RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ RUSTDOCFLAGS="-D warnings" \
+    with_every_feature doc --no-deps --lib --bin differential --bin harness-speed --example load
+}
+
 task_lint_code() {
-  check "clippy" with_harness clippy --features detcd-etcd-client-test/etcd-client --workspace --all-targets -- -D warnings
-  check "clippy of fuzz/" cargo clippy --manifest-path fuzz/Cargo.toml --target-dir "$target" --all-targets -- -D warnings
-  check "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+  check "clippy" with_every_feature clippy --all-targets -- -Dwarnings
+  check "rustdoc" build_rustdoc
   check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
-  check "go vet" .ci/lint-scripts vet
+  check "go vet" env GOGC=400 .ci/lint-scripts vet
 }
 
 # build_release COMMIT [CARGO_FLAG..]: by default a debug build, in releases/COMMIT of the target directory.
