@@ -97,6 +97,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClose<S> {
             // A TLS client has sent no close_notify.
             Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
         };
+        if !has_ended {
+            // This may complete the body while the handler waits for memory and does not poll it.
+            self.grace.set_awaits_body(false);
+        }
         let grace_ms = if self.is_blocked { GRACE_MS } else { self.grace.current_ms() };
         if has_ended && grace_ms > 0 {
             let (since, timer) =
