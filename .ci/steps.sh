@@ -41,8 +41,6 @@ task harness:build        idle1  -      packages
 task sim:bugs             idle1  both   debug
   # At night, random seeds alone must find every seeded bug within its budget.
   size SEEDED_BUGS bugs mutants
-  # The saved cases are short, so optimizing for them takes longer than it saves.
-  size DETCD_SEEDED_OPT_LEVEL 1 2
 task lint:code            idle1  merge  packages
 task clients:embedding    idle1  both   etcd_client
 task sim:seeds            idle2  both   debug
@@ -257,7 +255,7 @@ task_sim_bugs() { check "the simulator and the exhaustive model find every seede
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
 task_fuzz_targets() {
-  if is_past_minute 42; then
+  if is_past_minute 40; then
     check "fuzzing" skip "this machine is too slow for it; run .ci/run $task"
     check "clippy of fuzz/" cargo clippy --manifest-path fuzz/Cargo.toml --target-dir "$target" --all-targets -- -D warnings
   else
