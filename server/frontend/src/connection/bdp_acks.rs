@@ -15,10 +15,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Writing this much ends the interval, so that the window still grows during a large response.
 const INTERVAL_BYTES: usize = 16 * 1024;
 
-/// Follows what h2 writes. It flushes only between frames, and never within a header block.
 #[derive(Default)]
 pub(super) struct BdpAcks {
-    is_after_flush: bool,
     interval_end: Option<Instant>,
     written_bytes: usize,
     /// `Some` while an acknowledgement is held back.
@@ -26,10 +24,9 @@ pub(super) struct BdpAcks {
 }
 
 impl BdpAcks {
-    /// Call it for each write. If it returns true, the write starts with [`BDP_ACK`], which the caller must skip.
-    pub(super) fn holds_back(&mut self, start: &[u8], size_bytes: usize) -> bool {
-        let is_ack = std::mem::take(&mut self.is_after_flush) && start.starts_with(&BDP_ACK);
-        if is_ack && self.held_until.is_none() {
+    /// Call it when h2 writes [`BDP_ACK`]. If it returns true, the caller must skip that frame.
+    pub(super) fn holds_back(&mut self) -> bool {
+        if self.held_until.is_none() {
             let end =
                 self.interval_end.filter(|end| self.written_bytes < INTERVAL_BYTES && Instant::now() < *end);
             self.held_until = end.map(|end| Box::pin(sleep_until(end)));
@@ -38,13 +35,15 @@ impl BdpAcks {
             }
             self.begin_interval();
         }
-        self.written_bytes = self.written_bytes.saturating_add(size_bytes);
         false
+    }
+
+    pub(super) fn note_sent(&mut self, size_bytes: usize) {
+        self.written_bytes = self.written_bytes.saturating_add(size_bytes);
     }
 
     /// Call it for each flush. If it returns true, the caller must write [`BDP_ACK`].
     pub(super) fn releases(&mut self, cx: &mut Context<'_>) -> bool {
-        self.is_after_flush = true;
         let is_busy = self.written_bytes >= INTERVAL_BYTES;
         let is_due = self.held_until.take_if(|timer| is_busy || timer.as_mut().poll(cx).is_ready()).is_some();
         if is_due {
@@ -67,22 +66,15 @@ mod tests {
         acks.releases(&mut Context::from_waker(Waker::noop()))
     }
 
-    fn is_held(acks: &mut BdpAcks, frame: &[u8]) -> bool {
-        assert!(!flush(acks));
-        acks.holds_back(frame, frame.len())
-    }
-
     #[tokio::test]
     async fn only_repeated_bdp_ack_on_quiet_connection_is_delayed() {
         let acks = &mut BdpAcks::default();
-        assert!(!is_held(acks, &BDP_ACK), "the first");
-        assert!(!is_held(acks, &[&BDP_ACK[..9], &[0; 8]].concat()), "a keepalive");
-        assert!(!acks.holds_back(&BDP_ACK, BDP_ACK.len()), "the rest of a value, after a partial write");
-        assert!(is_held(acks, &BDP_ACK));
-        assert!(!is_held(acks, &BDP_ACK), "only one is held, so none is lost");
-        assert!(!is_held(acks, &[7; INTERVAL_BYTES]));
+        assert!(!acks.holds_back(), "the first");
+        assert!(acks.holds_back() && !flush(acks));
+        assert!(!acks.holds_back(), "only one is held, so none is lost");
+        acks.note_sent(INTERVAL_BYTES);
         assert!(flush(acks));
-        assert!(!is_held(acks, &[7; INTERVAL_BYTES]));
-        assert!(!is_held(acks, &BDP_ACK), "during a large response");
+        acks.note_sent(INTERVAL_BYTES);
+        assert!(!acks.holds_back() && !flush(acks), "during a large response");
     }
 }

@@ -8,13 +8,11 @@
 
 use super::limits::LIMITED_CALLS_MIN;
 
-const FRAME_HEADER_BYTES: usize = 9;
 /// The header of a SETTINGS frame with one setting, and the identifier of `SETTINGS_INITIAL_WINDOW_SIZE`.
 const WINDOW_SETTING: [u8; 11] = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4];
 const SETTING_BYTES: u8 = 6;
 const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
 
-/// Follows what h2 writes. It flushes only between frames.
 #[derive(Debug)]
 pub(super) struct CallLimit {
     configured: u32,
@@ -22,19 +20,12 @@ pub(super) struct CallLimit {
     wanted: u32,
     /// The calls that did not wait when the limit was last computed, which takes locks. `None` while there is no limit.
     others: Option<usize>,
-    is_after_flush: bool,
 }
 
 impl CallLimit {
     /// The connection's first SETTINGS frame has announced `configured`.
     pub(super) fn new(configured: u32) -> CallLimit {
-        CallLimit {
-            configured,
-            announced: configured,
-            wanted: configured,
-            others: None,
-            is_after_flush: false,
-        }
+        CallLimit { configured, announced: configured, wanted: configured, others: None }
     }
 
     /// Of the connection's `open` calls, `waiting` wait for memory, and `waiting_max` may. Returns whether the caller must make h2
@@ -60,28 +51,14 @@ impl CallLimit {
         self.wanted != self.announced
     }
 
-    /// Call it for each flush.
-    pub(super) fn note_flush(&mut self) {
-        self.is_after_flush = true;
-    }
-
-    /// Call it for each write. If it returns a length and bytes, the caller must send those instead of that much of `start`.
-    pub(super) fn rewrite(&mut self, start: &[u8]) -> Option<(usize, Vec<u8>)> {
-        // Only then is `start` known to begin with a frame header. A missed frame is requested again by `update`.
-        if !std::mem::take(&mut self.is_after_flush) || self.wanted == self.announced {
-            return None;
-        }
-        let mut frame_at = 0;
-        while !start.get(frame_at..)?.starts_with(&WINDOW_SETTING) {
-            let &[high, middle, low] = start[frame_at..].first_chunk()?;
-            frame_at += FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
-        }
-        let replaced_bytes = frame_at + FRAME_HEADER_BYTES + usize::from(SETTING_BYTES);
-        let mut frames =
-            [start.get(..replaced_bytes)?, &MAX_CONCURRENT_STREAMS, &self.wanted.to_be_bytes()].concat();
-        frames[frame_at + 2] += SETTING_BYTES;
-        self.announced = self.wanted;
-        Some((replaced_bytes, frames))
+    /// Call it for each frame that h2 writes. Returns the frame to send instead, if any.
+    pub(super) fn rewrite(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+        (self.wanted != self.announced && frame.starts_with(&WINDOW_SETTING)).then(|| {
+            let mut frame = [frame, &MAX_CONCURRENT_STREAMS, &self.wanted.to_be_bytes()].concat();
+            frame[2] += SETTING_BYTES;
+            self.announced = self.wanted;
+            frame
+        })
     }
 }
 
@@ -91,24 +68,14 @@ mod tests {
 
     const WINDOW_FRAME: [u8; 15] = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 1, 0, 0];
 
-    fn after_flush(limit: &mut CallLimit, written: &[u8]) -> Option<(usize, Vec<u8>)> {
-        limit.note_flush();
-        limit.rewrite(written)
-    }
-
     #[test]
-    fn limit_is_appended_to_settings_frame_and_never_to_data() {
+    fn limit_is_appended_to_the_settings_frame() {
         let limit = &mut CallLimit::new(u32::MAX);
-        let data = [&[0, 0, 15, 0, 0, 0, 0, 0, 1], &WINDOW_FRAME[..]].concat();
-        assert_eq!(after_flush(limit, &WINDOW_FRAME), None, "no limit is wanted");
+        assert_eq!(limit.rewrite(&WINDOW_FRAME), None, "no limit is wanted");
         assert!(limit.update(100, 98, || Some(256)));
-        assert_eq!(limit.rewrite(&WINDOW_FRAME), None, "the rest of a value, after a partial write");
-        for length in 0..=data.len() {
-            assert_eq!(after_flush(limit, &data[..length]), None);
-        }
-        let extended = [&data[..], &[0, 0, 12], &WINDOW_FRAME[3..], &[0, 3, 0, 0, 1, 2]].concat();
-        let written = [&data[..], &WINDOW_FRAME, &data].concat();
-        assert_eq!(after_flush(limit, &written), Some((data.len() + WINDOW_FRAME.len(), extended)));
+        assert_eq!(limit.rewrite(&[0, 0, 0, 4, 1, 0, 0, 0, 0]), None, "an acknowledgement");
+        let extended = [&[0, 0, 12], &WINDOW_FRAME[3..], &[0, 3, 0, 0, 1, 2]].concat();
+        assert_eq!(limit.rewrite(&WINDOW_FRAME), Some(extended));
     }
 
     #[test]
@@ -125,7 +92,7 @@ mod tests {
             (31, 0, 5000),
         ] {
             let is_needed = limit.update(open, waiting, || Some(1600));
-            assert_eq!(after_flush(limit, &WINDOW_FRAME).is_some(), is_needed);
+            assert_eq!(limit.rewrite(&WINDOW_FRAME).is_some(), is_needed);
             assert_eq!(limit.announced, expected, "{waiting} of {open} calls wait");
         }
     }

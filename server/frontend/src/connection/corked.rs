@@ -3,14 +3,17 @@
 //! h2 writes and flushes after every DATA frame of 256 bytes or more. That is two system calls for one such response, because
 //! its trailers follow, and one for every 16 KiB of a large one. Copying the frames costs much less.
 
-use super::bdp_acks::{BDP_ACK, BdpAcks};
 use super::call_limit::CallLimit;
+use super::frame_filter::{FrameFilter, Verdict};
 use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Room for the frames that the filter adds to a full buffer.
+const ADDED_BYTES: usize = 64;
 
 thread_local! {
     /// The connections of a thread take turns with one buffer.
@@ -27,26 +30,24 @@ struct Inner<S> {
     sent_bytes: usize,
     buffer_bytes_max: usize,
     needs_flush: bool,
-    acks: BdpAcks,
-    call_limit: CallLimit,
+    filter: FrameFilter,
 }
 
 impl<S> Corked<S> {
-    pub(super) fn new(socket: S, buffer_bytes_max: usize, calls_max: u32) -> Corked<S> {
-        let (buffer, acks) = Default::default();
+    pub(super) fn new(socket: S, buffer_bytes_max: usize, filter: FrameFilter) -> Corked<S> {
+        let buffer = Vec::new();
         Corked(Mutex::new(Inner {
             socket,
             buffer,
             sent_bytes: 0,
             buffer_bytes_max,
             needs_flush: false,
-            acks,
-            call_limit: CallLimit::new(calls_max),
+            filter,
         }))
     }
 
     pub(super) fn with_call_limit<T>(&self, change: impl FnOnce(&mut CallLimit) -> T) -> T {
-        change(&mut self.lock().call_limit)
+        change(&mut self.lock().filter.call_limit)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<S>> {
@@ -59,7 +60,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn poll_uncork(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let inner = &mut *self.lock();
         while !inner.buffer.is_empty() {
-            ready!(inner.poll_send(cx, &[]))?;
+            ready!(inner.poll_send(cx, [&[]; 2]))?;
         }
         if inner.buffer.capacity() > 0 {
             SPARE_BUFFER.set(std::mem::take(&mut inner.buffer));
@@ -72,23 +73,31 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     }
 }
 
+fn push(buffer: &mut Vec<u8>, buffer_bytes_max: usize, bytes: &[u8]) {
+    if buffer.capacity() == 0 && !bytes.is_empty() {
+        *buffer = SPARE_BUFFER.take();
+        buffer.reserve_exact(buffer_bytes_max + ADDED_BYTES);
+    }
+    buffer.extend_from_slice(bytes);
+}
+
 impl<S: AsyncWrite + Unpin> Inner<S> {
-    fn push(&mut self, bytes: &[u8]) {
-        if self.buffer.capacity() == 0 {
-            self.buffer = SPARE_BUFFER.take();
-            self.buffer.reserve_exact(self.buffer_bytes_max + BDP_ACK.len());
+    /// Buffers or sends `pieces`. Returns how much of them it has taken.
+    fn poll_take(&mut self, cx: &mut Context<'_>, pieces: [&[u8]; 2]) -> Poll<io::Result<usize>> {
+        let size_bytes = pieces[0].len() + pieces[1].len();
+        while self.buffer.len() + size_bytes > self.buffer_bytes_max {
+            if let written_bytes @ 1.. = ready!(self.poll_send(cx, pieces))? {
+                return Poll::Ready(Ok(written_bytes));
+            }
         }
-        self.buffer.extend_from_slice(bytes);
+        pieces.iter().for_each(|piece| push(&mut self.buffer, self.buffer_bytes_max, piece));
+        Poll::Ready(Ok(size_bytes))
     }
 
     /// Writes the buffer and then `pieces` in one call. Returns how much of `pieces` was written.
-    fn poll_send(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_send(&mut self, cx: &mut Context<'_>, pieces: [&[u8]; 2]) -> Poll<io::Result<usize>> {
         let unsent = &self.buffer[self.sent_bytes..];
-        // h2 passes a frame's header and its payload.
-        let mut all = [IoSlice::new(unsent), IoSlice::new(&[]), IoSlice::new(&[])];
-        for (slot, piece) in all[1..].iter_mut().zip(pieces.iter().filter(|piece| !piece.is_empty())) {
-            *slot = *piece;
-        }
+        let all = [unsent, pieces[0], pieces[1]].map(IoSlice::new);
         let written_bytes = ready!(Pin::new(&mut self.socket).poll_write_vectored(cx, &all))?;
         if written_bytes == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
@@ -110,7 +119,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for &Corked<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().socket).poll_read(cx, buffer)
+        let (inner, filled_bytes) = (&mut *self.lock(), buffer.filled().len());
+        ready!(Pin::new(&mut inner.socket).poll_read(cx, buffer))?;
+        inner.filter.note_received(&buffer.filled()[filled_bytes..]);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -124,23 +136,23 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let (inner, size_bytes) = (&mut *self.lock(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
-        if let Some((replaced_bytes, frames)) =
-            pieces.first().and_then(|start| inner.call_limit.rewrite(start))
-        {
-            inner.push(&frames);
-            return Poll::Ready(Ok(replaced_bytes));
-        }
-        if pieces.first().is_some_and(|start| inner.acks.holds_back(start, size_bytes)) {
-            return Poll::Ready(Ok(BDP_ACK.len()));
-        }
-        while inner.buffer.len() + size_bytes > inner.buffer_bytes_max {
-            if let written_bytes @ 1.. = ready!(inner.poll_send(cx, pieces))? {
-                return Poll::Ready(Ok(written_bytes));
+        // h2 passes its buffer, and the payload of the last frame in it.
+        let (inner, mut pieces) = (&mut *self.lock(), pieces.iter().filter(|piece| !piece.is_empty()));
+        let Some(first) = pieces.next() else { return Poll::Ready(Ok(0)) };
+        match inner.filter.inspect(first) {
+            Verdict::Replace(replaced_bytes, frames) => {
+                push(&mut inner.buffer, inner.buffer_bytes_max, &frames);
+                Poll::Ready(Ok(replaced_bytes))
+            }
+            Verdict::Send(size_bytes) => {
+                let first = &first[..size_bytes.min(first.len())];
+                let second =
+                    pieces.next().map_or(&[][..], |next| &next[..next.len().min(size_bytes - first.len())]);
+                let taken_bytes = ready!(inner.poll_take(cx, [first, second]))?;
+                inner.filter.note_sent(taken_bytes);
+                Poll::Ready(Ok(taken_bytes))
             }
         }
-        pieces.iter().for_each(|piece| inner.push(piece));
-        Poll::Ready(Ok(size_bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -148,10 +160,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let inner = &mut *self.lock();
-        inner.call_limit.note_flush();
-        if inner.acks.releases(cx) {
-            inner.push(&BDP_ACK);
+        let Inner { buffer, buffer_bytes_max, filter, .. } = &mut *self.lock();
+        // Only a client that reads nothing and ignores its window can make these frames pile up.
+        if buffer.len() <= 2 * *buffer_bytes_max {
+            filter.add_frames(cx, |bytes| push(buffer, *buffer_bytes_max, bytes));
         }
         Poll::Ready(Ok(()))
     }
@@ -164,6 +176,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::frame_filter::tests::data_header;
     use super::*;
     use bytes::Buf;
     use futures_util::FutureExt;
@@ -171,19 +184,24 @@ mod tests {
     use std::future::poll_fn;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, duplex};
 
+    fn corked<S>(socket: S, buffer_bytes_max: usize) -> Corked<S> {
+        Corked::new(socket, buffer_bytes_max, FrameFilter::new(CallLimit::new(u32::MAX), None))
+    }
+
     #[tokio::test]
     async fn writes_are_buffered_until_uncork() {
         let (socket, mut client) = duplex(100);
         // Like TLS, it holds data until it is flushed.
-        let (corked, mut received) = (Corked::new(BufWriter::new(socket), 100, u32::MAX), Vec::new());
-        for frame in [b"data", b"tail"] {
+        let (corked, mut received) = (corked(BufWriter::new(socket), 100), Vec::new());
+        let frames = [b"data", b"tail"].map(|payload| [&data_header(4)[..], payload].concat());
+        for frame in &frames {
             (&corked).write_all(frame).await.unwrap();
             (&corked).flush().await.unwrap();
         }
         assert!(client.read_buf(&mut received).now_or_never().is_none());
         poll_fn(|cx| corked.poll_uncork(cx)).await.unwrap();
         client.read_buf(&mut received).now_or_never().unwrap().unwrap();
-        assert_eq!((&received[..], corked.lock().buffer.capacity()), (&b"datatail"[..], 0));
+        assert_eq!((received, corked.lock().buffer.capacity()), (frames.concat(), 0));
     }
 
     proptest! {
@@ -194,10 +212,15 @@ mod tests {
             buffer_bytes_max in 1..400_usize,
         ) {
             let (socket, mut client) = duplex(socket_bytes);
-            let (corked, mut received) = (Corked::new(socket, buffer_bytes_max, u32::MAX), Vec::new());
+            let (corked, mut received) = (corked(socket, buffer_bytes_max), Vec::new());
+            // As h2 writes them: whole frames and the start of another, and then the rest of that.
+            let writes = Vec::from_iter(writes.into_iter().map(|([whole, start, rest], ends_turn)| {
+                let headers = [whole.len(), start.len() + rest.len()].map(data_header);
+                ([[&headers[0][..], &whole, &headers[1], &start].concat(), rest], ends_turn)
+            }));
             let write = async {
-                for ([first, second, third], ends_turn) in &writes {
-                    let mut pieces = Buf::chain(Buf::chain(&first[..], &second[..]), &third[..]);
+                for ([first, second], ends_turn) in &writes {
+                    let mut pieces = Buf::chain(&first[..], &second[..]);
                     (&corked).write_all_buf(&mut pieces).await?;
                     assert!(corked.lock().buffer.len() <= buffer_bytes_max);
                     if *ends_turn {

@@ -61,8 +61,8 @@ pub(super) const CROWDED_WINDOW_BYTES: u32 = 4 * 1024;
 pub(super) const LIMITED_CALLS_MIN: usize = 64;
 /// The limit always lets this many calls wait for memory, whatever other connections hold.
 pub(super) const WAITING_CALLS_MIN: usize = 1024;
-/// HTTP/2's largest: what a connection may hold is counted by us (`Unread`), so that one call which
-/// does not read cannot keep the others from being sent.
+/// The largest that HTTP/2 allows, so that a call that does not read cannot block the others. `Unread` limits what a connection
+/// holds, and `connection_window` what it has in transit.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// Metadata of a call, as HTTP/2 counts it (name, value and 32 bytes each). A larger call is refused.

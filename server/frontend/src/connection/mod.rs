@@ -15,7 +15,9 @@ mod answer;
 mod bdp_acks;
 mod call;
 mod call_limit;
+mod connection_window;
 mod corked;
+mod frame_filter;
 mod gzip;
 mod head;
 mod http2_debug;
@@ -37,10 +39,13 @@ pub use unread::Unread;
 use crate::http::Site;
 use crate::services::Services;
 use bytes::Bytes;
+use call_limit::CallLimit;
+use connection_window::ConnectionWindow;
 use corked::Corked;
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
 use detcd_telemetry::audit_log;
+use frame_filter::FrameFilter;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -58,7 +63,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use stream_window::StreamWindow;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Who answers what comes on a connection.
 #[derive(Clone, Debug)]
@@ -83,7 +88,10 @@ pub async fn serve(
     unread: Unread,
     stop: impl Future<Output = ()>,
 ) {
-    let socket = Corked::new(socket, unread.send_buffer_bytes(), limits.calls_max);
+    // Peers limit what they send themselves.
+    let window = unread.memory().map(|_| ConnectionWindow::new(Instant::now()));
+    let filter = FrameFilter::new(CallLimit::new(limits.calls_max), window);
+    let socket = Corked::new(socket, unread.send_buffer_bytes(), filter);
     let mut driven = pin!(drive(&socket, answers, limits, unread, stop));
     let turns = poll_fn(|cx| match (driven.as_mut().poll(cx), socket.poll_uncork(cx)) {
         (_, Poll::Ready(Err(_))) => Poll::Ready(()),

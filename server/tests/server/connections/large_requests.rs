@@ -3,9 +3,10 @@
 use super::http_requests::{address, say};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::BytesMut;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
-use detcd_testkit::raw::{Connection, PUT, RANGE, WATCH, framed, framed_bytes, head};
+use detcd_testkit::raw::{Connection, PUT, RANGE, WATCH, connect_to, framed, framed_bytes, head};
 use detcd_testkit::{Cluster, PATIENCE, Process, local_range, put};
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
@@ -13,9 +14,10 @@ use prost::Message;
 use rustix::process::Signal;
 use std::future::poll_fn;
 use std::io::Write;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 const MIB: usize = 1024 * 1024;
 /// About 7 MiB of large requests fit at once.
@@ -89,16 +91,64 @@ async fn small_puts_overtake_unfinished_uploads_on_same_connection() {
 async fn large_request_gets_large_flow_control_window() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let request = framed(&put("key/large", vec![7; 1_400_000]));
-    let mut call = Connection::to(&cluster.members[0]).await.begin(head(PUT)).await;
-    call.send_in_pieces(request.slice(..1000), 1000).await;
-    // h2's client caps the capacity of a stream at its send buffer.
-    call.send.reserve_capacity(300_000);
-    while call.send.capacity() < 300_000 {
-        let widened = timeout(PATIENCE, poll_fn(|cx| call.send.poll_capacity(cx))).await;
-        widened.expect("the window stays small").unwrap().unwrap();
+    let (mut connection, widened_by) = (Connection::to(&cluster.members[0]).await, Instant::now() + PATIENCE);
+    let mut widest_bytes = 0;
+    // The connection's window follows the rate, which is low at times on a busy machine.
+    while widest_bytes < 300_000 {
+        assert!(Instant::now() < widened_by, "the window stays at {widest_bytes} bytes");
+        let (mut call, mut rest) = (connection.begin(head(PUT)).await, request.clone());
+        while !rest.is_empty() {
+            call.send.reserve_capacity(rest.len());
+            while call.send.capacity() == 0 {
+                let opened = timeout(PATIENCE, poll_fn(|cx| call.send.poll_capacity(cx))).await;
+                opened.expect("the window stays closed").unwrap().unwrap();
+            }
+            let piece = rest.split_to(call.send.capacity().min(rest.len()));
+            widest_bytes = piece.len().max(widest_bytes);
+            call.send.send_data(piece, rest.is_empty()).unwrap();
+        }
+        assert_eq!(call.end().await.unwrap().code(), Some(0));
     }
-    call.send.send_data(request.slice(1000..), true).unwrap();
-    assert_eq!(call.end().await.unwrap().code(), Some(0));
+}
+
+/// Forwards one connection to a member, the first 400 kB of it slowly. Returns the most that waited in its buffer meanwhile.
+async fn buffer_and_forward(listener: TcpListener, member: &Process) -> usize {
+    let (mut client, _) = listener.accept().await.unwrap();
+    let mut server = TcpStream::connect(address(&member.client_url)).await.unwrap();
+    let (mut buffer, mut forwarded_bytes, mut peak_bytes) = (BytesMut::new(), 0, 0);
+    let (mut responses, mut ticks) = (BytesMut::new(), interval(Duration::from_millis(20)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while forwarded_bytes < 400_000 {
+        tokio::select! {
+            read = client.read_buf(&mut buffer) => assert!(read.unwrap() > 0),
+            read = server.read_buf(&mut responses) => {
+                assert!(read.unwrap() > 0);
+                client.write_all_buf(&mut responses).await.unwrap();
+            }
+            _ = ticks.tick() => {
+                let piece = buffer.split_to(buffer.len().min(4096));
+                server.write_all(&piece).await.unwrap();
+                forwarded_bytes += piece.len();
+            }
+        }
+        peak_bytes = buffer.len().max(peak_bytes);
+    }
+    server.write_all(&buffer).await.unwrap();
+    tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+    peak_bytes
+}
+
+/// A lease renewal would wait behind all that is in the link's buffer.
+#[tokio::test(flavor = "multi_thread")]
+async fn burst_waits_in_the_client_and_not_in_a_slow_link() {
+    let cluster = Cluster::alone(&[]).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let connection = connect_to(&format!("http://{}", listener.local_addr().unwrap())).await;
+    let request = framed(&put("key/", vec![7; 60_000]));
+    let puts = join_all((0..60).map(async |_| connection.clone().call(head(PUT), request.clone()).await));
+    let (peak_bytes, ends) = tokio::join!(buffer_and_forward(listener, &cluster.members[0]), puts);
+    assert!(ends.iter().all(|end| end.code() == Some(0)));
+    assert!(peak_bytes < MIB, "{peak_bytes} bytes waited in the link");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,14 +29,16 @@ func TestLinks(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		clients, peer shape
+		connections   int
 		work          load
 	}{
 		{name: "fast", work: puts(300, 1_000_000)},
 		{name: "slow client", clients: shape{BytesPerSecond: 5_000_000}, work: puts(100, 1_000_000)},
+		{name: "many slow clients", clients: shape{BytesPerSecond: 12_500_000}, connections: 200, work: puts(3000, 100_000)},
 		{name: "slow peers", peer: shape{BytesPerSecond: 1_250_000, IsPerConnection: true}, work: puts(2000, 15_000)},
 		{name: "distant", clients: shape{RoundTrip: 250 * time.Millisecond}, work: puts(1, 1_400_000)},
 	} {
-		s := setting{Members: 1, BudgetBytes: 256 * mib, TxnOps: 128, RequestBytes: 3 * mib / 2, Connections: 1, Clients: c.clients, Peers: c.peer}
+		s := setting{Members: 1, BudgetBytes: 256 * mib, TxnOps: 128, RequestBytes: 3 * mib / 2, Connections: max(c.connections, 1), Clients: c.clients, Peers: c.peer}
 		if c.peer != (shape{}) {
 			s.Members = 3
 		}

@@ -1,0 +1,144 @@
+//! Limits the request bytes that a client has in transit to what its link carries in a few round trips.
+//!
+//! A client that may send more fills the buffers along the path, and its lease renewals and small requests wait behind them. Data that
+//! is still in the client can be overtaken.
+//!
+//! h2 returns a connection's flow-control credit only when a call has read the data, so one call that waits would stop all others.
+//! h2 therefore has the largest window, and this module passes its credit on as data leaves the socket.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What HTTP/2 lets a client send before any WINDOW_UPDATE.
+const INITIAL_CREDIT_BYTES: i64 = 65_535;
+/// A client always gets three quarters of this, which covers the first window of one stream.
+const WINDOW_BYTES_MIN: f64 = 128.0 * 1024.0;
+/// A shorter round trip counts as this long, so that pauses of either process do not leave a fast link idle.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
+/// The window has room for the data of this many round trips, so it grows until the link is full.
+const ROUND_TRIPS: f64 = 2.0;
+
+#[derive(Debug)]
+pub(super) struct ConnectionWindow {
+    /// What the client may still send, or has in transit. Only h2's window is enforced, so this can be negative.
+    credit_bytes: i64,
+    /// Credit from h2 that the client has not been given.
+    withheld_bytes: u32,
+    /// When the member sent its first SETTINGS frame, and how long the acknowledgement took.
+    opened_at: Instant,
+    round_trip: Option<Duration>,
+    /// The data up to `measured_at`, decaying exponentially. At a steady rate, this is the data of one round trip.
+    recent_bytes: f64,
+    measured_at: Instant,
+    /// The data since then.
+    added_bytes: usize,
+    may_grant: bool,
+}
+
+impl ConnectionWindow {
+    pub(super) fn new(now: Instant) -> ConnectionWindow {
+        ConnectionWindow {
+            credit_bytes: INITIAL_CREDIT_BYTES,
+            withheld_bytes: 0,
+            opened_at: now,
+            round_trip: None,
+            recent_bytes: 0.0,
+            measured_at: now,
+            added_bytes: 0,
+            may_grant: false,
+        }
+    }
+
+    /// Takes the increment of a WINDOW_UPDATE from h2, which is not sent.
+    pub(super) fn withhold(&mut self, increment_bytes: u32) {
+        self.withheld_bytes += increment_bytes;
+        self.may_grant = true;
+    }
+
+    /// A late acknowledgement only makes the window larger than necessary.
+    pub(super) fn note_settings_ack(&mut self, now: Instant) {
+        self.round_trip.get_or_insert(now - self.opened_at);
+    }
+
+    pub(super) fn note_data(&mut self, size_bytes: usize) {
+        self.credit_bytes -= size_bytes as i64;
+        self.added_bytes += size_bytes;
+        self.may_grant = true;
+    }
+
+    /// Returns the increment of the WINDOW_UPDATE that the caller must send, if one is due.
+    pub(super) fn grant(&mut self, now: impl FnOnce() -> Instant) -> Option<u32> {
+        let now = std::mem::take(&mut self.may_grant).then(now)?;
+        let elapsed = now - std::mem::replace(&mut self.measured_at, now);
+        let round_trips = elapsed.div_duration_f64(self.round_trip.unwrap_or_default().max(ROUND_TRIP_MIN));
+        self.recent_bytes =
+            self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
+        let window_bytes = (WINDOW_BYTES_MIN + ROUND_TRIPS * self.recent_bytes) as i64;
+        let missing_bytes = window_bytes - self.credit_bytes;
+        if missing_bytes < window_bytes / 4 || self.withheld_bytes == 0 {
+            return None;
+        }
+        let increment_bytes = u32::try_from(missing_bytes).unwrap_or(u32::MAX).min(self.withheld_bytes);
+        self.withheld_bytes -= increment_bytes;
+        self.credit_bytes += i64::from(increment_bytes);
+        Some(increment_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::VecDeque;
+
+    const DURATION_MS: u64 = 20_000;
+
+    /// A client sends all that it may through a link with an unlimited buffer. Returns the bytes that arrive in the second half
+    /// of the time, and the most that wait in the buffer.
+    fn upload(bytes_per_ms: usize, round_trip_ms: u64) -> (usize, usize) {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut window = ConnectionWindow::new(start);
+        window.note_settings_ack(at(round_trip_ms));
+        let mut grants = VecDeque::from([(0, INITIAL_CREDIT_BYTES as usize)]);
+        let (mut buffered_bytes, mut peak_bytes, mut late_bytes) = (0, 0, 0);
+        window.withhold(1 << 30);
+        for ms in round_trip_ms..DURATION_MS {
+            while let Some((_, size_bytes)) = grants.pop_front_if(|(due_ms, _)| *due_ms <= ms) {
+                buffered_bytes += size_bytes;
+            }
+            peak_bytes = buffered_bytes.max(peak_bytes);
+            let arrived_bytes = buffered_bytes.min(bytes_per_ms);
+            buffered_bytes -= arrived_bytes;
+            late_bytes += if ms >= DURATION_MS / 2 { arrived_bytes } else { 0 };
+            window.note_data(arrived_bytes);
+            window.withhold(arrived_bytes as u32);
+            grants
+                .extend(window.grant(|| at(ms)).map(|size_bytes| (ms + round_trip_ms, size_bytes as usize)));
+        }
+        (late_bytes, peak_bytes)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn link_stays_full_and_its_queue_short(rate_exponent in 4..18_u32, round_trip_ms in 1..400_u64) {
+            let bytes_per_ms = 1 << rate_exponent;
+            let (late_bytes, peak_bytes) = upload(bytes_per_ms, round_trip_ms);
+            prop_assert_eq!(late_bytes, bytes_per_ms * DURATION_MS as usize / 2);
+            let round_trip_bytes = bytes_per_ms * round_trip_ms.max(100) as usize;
+            prop_assert!(peak_bytes <= (132 << 10) + 2 * round_trip_bytes + 2 * bytes_per_ms, "{peak_bytes} bytes wait");
+        }
+    }
+
+    #[test]
+    fn client_gets_no_credit_that_h2_has_not_given() {
+        let now = Instant::now();
+        let mut window = ConnectionWindow::new(now);
+        window.note_data(65_535);
+        assert_eq!(window.grant(|| now), None);
+        window.withhold(1000);
+        assert_eq!([(); 2].map(|()| window.grant(|| now)), [Some(1000), None]);
+    }
+}
