@@ -7,15 +7,17 @@
 
 mod block_file;
 
-use block_file::BlockFile;
+use block_file::{BlockFile, RETRY_INTERVAL};
 use bytes::BytesMut;
 use detcd_codec::frame::PREFIX_BYTES;
 use detcd_codec::request_memory::RESERVED_BYTES_MIN;
 use futures_util::FutureExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use std::{io, thread};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -29,7 +31,7 @@ pub struct Spill {
     /// The thread starts at the first use, and ends with the last sender.
     jobs: OnceLock<mpsc::Sender<Job>>,
     next_id: AtomicU64,
-    /// The last write failed, or left less than half of the file's limit.
+    /// `BlockFile::is_crowded`, as of the last job.
     is_crowded: Arc<AtomicBool>,
 }
 
@@ -48,16 +50,27 @@ impl Spill {
     pub(super) fn begin(&self, file_bytes_max: u64) -> Spilled {
         let jobs = self.jobs.get_or_init(|| {
             let (jobs, queue) = mpsc::channel::<Job>();
-            let mut file = BlockFile::new(self.dir.clone());
-            let run = move || queue.into_iter().for_each(|job| job(&mut file));
+            let (file, is_crowded) = (BlockFile::new(self.dir.clone()), Arc::clone(&self.is_crowded));
+            let run = move || run_jobs(file, &queue, &is_crowded);
             if let Err(error) = thread::Builder::new().name("spill".to_owned()).spawn(run) {
                 tracing::warn!(%error, "cannot start the thread that moves waiting requests to disk");
             }
             jobs
         });
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (jobs, is_crowded) = (jobs.clone(), Arc::clone(&self.is_crowded));
-        Spilled { jobs, id, file_bytes_max, is_crowded, written_bytes: 0, state: State::Idle }
+        Spilled { jobs: jobs.clone(), id, file_bytes_max, written_bytes: 0, state: State::Idle }
+    }
+}
+
+fn run_jobs(mut file: BlockFile, queue: &mpsc::Receiver<Job>, is_crowded: &AtomicBool) {
+    loop {
+        let is_waiting_for_room = file.is_crowded();
+        is_crowded.store(is_waiting_for_room, Ordering::Relaxed);
+        match queue.recv_timeout(if is_waiting_for_room { RETRY_INTERVAL } else { Duration::MAX }) {
+            Ok(job) => job(&mut file),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
     }
 }
 
@@ -67,7 +80,6 @@ pub(super) struct Spilled {
     jobs: mpsc::Sender<Job>,
     id: u64,
     file_bytes_max: u64,
-    is_crowded: Arc<AtomicBool>,
     written_bytes: usize,
     state: State,
 }
@@ -132,12 +144,8 @@ impl Spilled {
             && buffer.len() > Spilled::KEPT_BYTES_MAX
         {
             let (data, file_bytes_max) = (buffer[PREFIX_BYTES..].to_vec(), self.file_bytes_max);
-            let (size_bytes, is_crowded) = (data.len(), Arc::clone(&self.is_crowded));
-            let is_written = self.run(move |file, id| {
-                let is_written = file.append(id, &data, file_bytes_max);
-                is_crowded.store(!is_written || 2 * file.used_bytes() > file_bytes_max, Ordering::Relaxed);
-                is_written
-            });
+            let size_bytes = data.len();
+            let is_written = self.run(move |file, id| file.append(id, &data, file_bytes_max));
             self.state = State::Writing { size_bytes, is_written };
         }
     }
@@ -182,17 +190,39 @@ mod tests {
     use std::future::poll_fn;
     use std::task::Waker;
 
+    async fn stored(spill: &Spill, size_bytes: usize) -> Spilled {
+        let (mut spilled, mut buffer) = (spill.begin(16_384), BytesMut::zeroed(PREFIX_BYTES + size_bytes));
+        spilled.store(&mut Context::from_waker(Waker::noop()), &mut buffer);
+        poll_fn(|cx| spilled.poll_written(cx, &mut buffer)).await;
+        // The thread publishes the file's state before it runs the next job.
+        spilled.run(|_, _| ()).await.unwrap();
+        spilled
+    }
+
     #[tokio::test]
-    async fn file_has_room_until_half_is_used_or_a_write_fails() {
+    async fn file_has_room_until_half_is_used() {
         let dir = tempfile::tempdir().unwrap();
         let spill = Spill::new(dir.path().to_owned());
-        for (size_bytes, has_room) in [(8192, true), (8193, false), (8192, true), (20_000, false)] {
-            let (mut spilled, mut buffer) =
-                (spill.begin(16_384), BytesMut::zeroed(PREFIX_BYTES + size_bytes));
-            spilled.store(&mut Context::from_waker(Waker::noop()), &mut buffer);
-            poll_fn(|cx| spilled.poll_written(cx, &mut buffer)).await;
+        for (size_bytes, has_room) in [(8192, true), (8193, false), (8192, true)] {
+            let _spilled = stored(&spill, size_bytes).await;
             assert_eq!(spill.has_room(), has_room, "after a write of {size_bytes} bytes");
         }
+    }
+
+    #[tokio::test]
+    async fn room_returns_without_a_request_once_the_fault_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let spill = Spill::new(dir.path().join("missing"));
+        assert!(stored(&spill, 8192).await.has_failed() && !spill.has_room());
+        tokio::time::sleep(RETRY_INTERVAL * 3 / 2).await;
+        assert!(!spill.has_room(), "the fault lasts");
+        std::fs::create_dir(dir.path().join("missing")).unwrap();
+        let room = async {
+            while !spill.has_room() {
+                tokio::time::sleep(RETRY_INTERVAL / 10).await;
+            }
+        };
+        tokio::time::timeout(30 * RETRY_INTERVAL, room).await.expect("the file is tried again");
     }
 
     /// Small budgets fill the file, and every tenth seed has no directory.

@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 const BLOCK_BYTES: usize = 4096;
 /// Left to the WAL and the values, so that a burst does not fill the disk.
 const FREE_BYTES_MIN: u64 = 256 << 20;
+/// How long a failed write is taken as the state of the disk.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// No request has this ID.
+const TRIAL_ID: u64 = u64::MAX;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -20,6 +24,9 @@ pub(super) struct BlockFile {
     free_offsets: Vec<u64>,
     strings: BTreeMap<u64, Vec<Block>>,
     warned_at: Option<Instant>,
+    /// The limit of the last write, and its time if it failed.
+    size_bytes_max: u64,
+    failed_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -31,17 +38,27 @@ struct Block {
 
 impl BlockFile {
     pub(super) fn new(dir: PathBuf) -> BlockFile {
-        let (file, size_bytes, free_offsets, strings, warned_at) = Default::default();
-        BlockFile { dir, file, size_bytes, free_offsets, strings, warned_at }
+        let (file, size_bytes, free_offsets, strings, warned_at, size_bytes_max, failed_at) =
+            Default::default();
+        BlockFile { dir, file, size_bytes, free_offsets, strings, warned_at, size_bytes_max, failed_at }
     }
 
-    pub(super) fn used_bytes(&self) -> u64 {
-        self.size_bytes - (self.free_offsets.len() * BLOCK_BYTES) as u64
+    /// Whether writes fail, or less than half of the limit is left. A trial write finds out whether a failure has ended.
+    pub(super) fn is_crowded(&mut self) -> bool {
+        if self.failed_at.is_some_and(|at| at.elapsed() >= RETRY_INTERVAL) {
+            self.failed_at =
+                self.try_append(TRIAL_ID, &[0], self.size_bytes_max).err().map(|_| Instant::now());
+            self.remove(TRIAL_ID);
+        }
+        let used_bytes = self.size_bytes - (self.free_offsets.len() * BLOCK_BYTES) as u64;
+        self.failed_at.is_some() || 2 * used_bytes > self.size_bytes_max
     }
 
     /// Returns whether it has appended the data. If not, the string is unchanged.
     pub(super) fn append(&mut self, id: u64, data: &[u8], size_bytes_max: u64) -> bool {
+        (self.size_bytes_max, self.failed_at) = (size_bytes_max, None);
         let Err(error) = self.try_append(id, data, size_bytes_max) else { return true };
+        self.failed_at = Some(Instant::now());
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(
