@@ -33,6 +33,8 @@ const DEFAULT_BUDGET_BYTES: u64 = 4 << 30;
 const IDLE_CONNECTION_BYTES: u64 = 32 * 1024;
 /// By how much its TLS and HTTP/2 buffers grow while it sends large requests.
 const BUSY_CONNECTION_BYTES: u64 = 64 * 1024;
+/// A request that has not arrived this long after its reservation is slow. Slow requests start at this pace while memory is short.
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(50);
 /// Silence is counted in checks, so that a pause of this process counts only once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const SILENT_CHECKS_MAX: u32 = 20;
@@ -223,7 +225,7 @@ impl Claim {
         cx: &mut Context<'_>,
         may_yield: impl FnOnce() -> bool,
     ) -> Poll<Result<(), Status>> {
-        let check = self.check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+        let check = self.check.get_or_insert_with(|| Box::pin(sleep(FIRST_CHECK_DELAY)));
         ready!(check.as_mut().poll(cx));
         check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
         Poll::Ready(match self.check_stalled(may_yield()) {
