@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// What HTTP/2 lets a client send before any WINDOW_UPDATE.
 const INITIAL_CREDIT_BYTES: i64 = 65_535;
 /// A client always gets three quarters of this, which covers the first window of one stream.
-const WINDOW_BYTES_MIN: f64 = 128.0 * 1024.0;
+const WINDOW_BYTES_MIN: i64 = 128 * 1024;
 /// A shorter round trip counts as this long, so that pauses of either process do not leave a fast link idle.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
 /// The window has room for the data of this many round trips, so it grows until the link is full.
@@ -20,6 +20,9 @@ const ROUND_TRIPS: f64 = 2.0;
 
 #[derive(Debug)]
 pub(super) struct ConnectionWindow {
+    /// It never shrinks. A lower rate may mean that the updates wait behind a large response, and then a smaller window would only
+    /// slow the client further.
+    size_bytes: i64,
     /// What the client may still send, or has in transit. Only h2's window is enforced, so this can be negative.
     credit_bytes: i64,
     /// Credit from h2 that the client has not been given.
@@ -38,6 +41,7 @@ pub(super) struct ConnectionWindow {
 impl ConnectionWindow {
     pub(super) fn new(now: Instant) -> ConnectionWindow {
         ConnectionWindow {
+            size_bytes: WINDOW_BYTES_MIN,
             credit_bytes: INITIAL_CREDIT_BYTES,
             withheld_bytes: 0,
             opened_at: now,
@@ -73,9 +77,9 @@ impl ConnectionWindow {
         let round_trips = elapsed.div_duration_f64(self.round_trip.unwrap_or_default().max(ROUND_TRIP_MIN));
         self.recent_bytes =
             self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
-        let window_bytes = (WINDOW_BYTES_MIN + ROUND_TRIPS * self.recent_bytes) as i64;
-        let missing_bytes = window_bytes - self.credit_bytes;
-        if missing_bytes < window_bytes / 4 || self.withheld_bytes == 0 {
+        self.size_bytes = self.size_bytes.max(WINDOW_BYTES_MIN + (ROUND_TRIPS * self.recent_bytes) as i64);
+        let missing_bytes = self.size_bytes - self.credit_bytes;
+        if missing_bytes < self.size_bytes / 4 || self.withheld_bytes == 0 {
             return None;
         }
         let increment_bytes = u32::try_from(missing_bytes).unwrap_or(u32::MAX).min(self.withheld_bytes);
@@ -129,6 +133,20 @@ mod tests {
             prop_assert_eq!(late_bytes, bytes_per_ms * DURATION_MS as usize / 2);
             let round_trip_bytes = bytes_per_ms * round_trip_ms.max(100) as usize;
             prop_assert!(peak_bytes <= (132 << 10) + 2 * round_trip_bytes + 2 * bytes_per_ms, "{peak_bytes} bytes wait");
+        }
+    }
+
+    #[test]
+    fn window_keeps_its_size_when_the_rate_falls() {
+        let (start, mut granted_bytes) = (Instant::now(), 0);
+        let mut window = ConnectionWindow::new(start);
+        window.withhold(1 << 30);
+        window.note_data(1 << 20);
+        window.grant(|| start).unwrap();
+        for second in 1..=100 {
+            window.note_data(100_000);
+            granted_bytes += window.grant(|| start + Duration::from_secs(second)).unwrap_or(0);
+            assert!(window.credit_bytes > 1 << 20, "after {granted_bytes} bytes: {window:?}");
         }
     }
 

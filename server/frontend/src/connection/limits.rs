@@ -53,7 +53,7 @@ pub(super) const IDLE_WINDOW_BYTES: u32 = 64 * 1024;
 /// streams that do not read too, which a larger one would bring to the connection's limit sooner than released programs expect.
 pub(super) const WIDE_WINDOW_BYTES: u32 = 1024 * 1024;
 /// For that long afterwards too, unless requests wait for memory.
-pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(2);
+pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(30);
 /// The least, for a connection whose requests wait for memory.
 pub(super) const CROWDED_WINDOW_BYTES: u32 = 4 * 1024;
 /// A connection with this many open calls gets a `call_limit`, until half of them have ended. That must be early, because a
