@@ -94,7 +94,7 @@ fn compare(asked: &engine::Compare) -> reference::Compare {
 }
 
 /// Converts a change to users or roles.
-pub(super) fn auth_change(change: engine::AuthChange) -> Change {
+pub(crate) fn auth_change(change: engine::AuthChange) -> Change {
     use engine::AuthChange as From;
     match change {
         From::Enable => Change::Enable,

@@ -6,8 +6,7 @@
 
 use super::promise::Promise;
 use crate::history::{Moment, Operation};
-use detcd_engine::request::{Request, Response, TxnOpResponse, TxnResponse};
-use detcd_engine::txn;
+use detcd_engine::request::{Request, Response, TxnOp, TxnOpResponse, TxnResponse};
 use std::collections::BTreeMap;
 
 /// Checks that the order of revisions agrees with the order in time. `places` maps the index of an operation
@@ -60,7 +59,12 @@ fn stands_at(operation: &Operation, place: usize, places: &BTreeMap<usize, i64>)
 pub fn is_linearizable(request: &Request) -> bool {
     match request {
         Request::Range(range) => !range.serializable,
-        Request::Txn(txn) => !(txn::is_read_only(txn) && txn::is_serializable(txn)),
+        // Not the engine's own function, whose mistakes would then be accepted.
+        Request::Txn(txn) => !txn
+            .success
+            .iter()
+            .chain(&txn.failure)
+            .all(|op| matches!(op, TxnOp::Range(it) if it.serializable)),
         Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_) => false,
         Request::MemberList { linearizable } => *linearizable,
         _ => true,

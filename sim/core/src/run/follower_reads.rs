@@ -8,12 +8,22 @@ use crate::network::{FrameKind, Link};
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
-use detcd_engine::request::{RangeRequest, Request};
+use detcd_engine::request::{RangeRequest, Request, Txn, TxnOp};
 use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 use std::time::Duration;
 
 const NEVER: Duration = Duration::MAX;
+
+/// Each form of a linearizable read. One such range, in either branch, makes a transaction linearizable.
+fn reads_of(key: &Bytes) -> [Request; 3] {
+    let range = |serializable| RangeRequest { serializable, ..RangeRequest::of(KeyRange::One(key.clone())) };
+    let txn = |flags: [bool; 2]| {
+        let [success, failure] = flags.map(|serializable| vec![TxnOp::Range(range(serializable))]);
+        Request::Txn(Txn { compares: Vec::new(), success, failure })
+    };
+    [Request::Range(range(false)), txn([true, false]), txn([false, true])]
+}
 
 impl Run {
     pub(super) async fn follower_reads_are_current(&self) -> Result<(), String> {
@@ -53,12 +63,13 @@ impl Run {
             sleep(election * 4).await;
             written
         };
-        let read = async |place| {
-            let (member, request) =
-                (cluster.handle(place)?, Request::Range(RangeRequest::of(KeyRange::One(key.clone()))));
+        let read = async |(place, request)| {
+            let member = cluster.handle(place)?;
             Some((timeout(election, member.request(request, false)).await.ok()?.ok()?.revision, place))
         };
-        match join_all((0..cluster.data_members()).map(read)).await.into_iter().flatten().min() {
+        let reads =
+            (0..cluster.data_members()).flat_map(|place| reads_of(&key).map(|request| (place, request)));
+        match join_all(reads.map(read)).await.into_iter().flatten().min() {
             Some((seen, place)) if seen < written => Err(Promise::Linearizable
                 .broken(format!("member {place} read revision {seen} after {written} was acknowledged"))),
             _ => Ok(()),

@@ -5,6 +5,7 @@
 //! one correct value. Each kind of state is carried through restarts, leader changes, snapshots and repairs,
 //! and is then read back.
 
+mod access;
 mod alarms;
 mod faults;
 mod leases;
@@ -105,7 +106,10 @@ impl Walk {
         self.observe_election().await?;
         self.use_ended_leadership().await?;
         self.contend_for_lock().await?;
-        self.remove_members().await
+        self.remove_members().await?;
+        self.request_removal_of_needed_member().await?;
+        self.close_crowded_watch_stream().await?;
+        if self.tokens.is_some() { self.change_permissions().await } else { Ok(()) }
     }
 
     async fn send_some_requests(&mut self) -> Result<(), String> {

@@ -36,6 +36,26 @@ impl Walk {
         require_equal(change, result.map(drop), Err(error))
     }
 
+    /// Stops as many followers as the cluster survives. No running member may then be removed.
+    pub(super) async fn request_removal_of_needed_member(&mut self) -> Result<(), String> {
+        let (size, leader, cluster) = (self.present.len(), self.leader(), self.run.cluster.clone());
+        // With an even size, the quorum would shrink too.
+        if size == 1 || size.is_multiple_of(2) {
+            return Ok(());
+        }
+        let followers = self.present.iter().copied().filter(|place| *place != leader);
+        let stopped = Vec::from_iter(followers.take(size / 2));
+        stopped.iter().for_each(|place| _ = cluster.kill(*place));
+        self.present.retain(|place| !stopped.contains(place));
+        sleep(CONNECTED_FOR + 2 * self.run.swarm.knobs.election_timeout()).await;
+        let (place, change) = (self.any_member(), MembershipChange::Remove(cluster.id(self.any_member())));
+        let result = self.send(place, Request::Membership(change.clone())).await;
+        require_equal(change, result.map(drop), Err(RequestError::Unhealthy))?;
+        stopped.iter().for_each(|place| cluster.start(*place));
+        self.present.extend(stopped);
+        self.wait_until_ready().await
+    }
+
     /// Shrinks the cluster, sometimes to one member. The leader loses power during each removal.
     pub(super) async fn remove_members(&mut self) -> Result<(), String> {
         let (size, remaining) = (self.present.len(), self.stream.pick(&[1, 1, 2, 5]));

@@ -18,8 +18,32 @@ use std::time::Duration;
 /// The size of a value. Five such values exceed the small fragment size.
 const VALUE_BYTES: usize = 1000;
 const CREATED_WITHIN: Duration = Duration::from_millis(20);
+/// More watchers than a member creates or closes in one turn.
+const CROWD: usize = 1100;
 
 impl Walk {
+    /// Closes a stream with very many watchers. Another stream's request in the same turn must be answered.
+    pub(super) async fn close_crowded_watch_stream(&mut self) -> Result<(), String> {
+        if !self.stream.happens(200_000) {
+            return Ok(());
+        }
+        let place = self.any_member();
+        let member = self.run.cluster.handle(place).expect("it is present");
+        let mut previous = None;
+        for count in [CROWD, 1] {
+            let mut stream = member.open_watch(false);
+            drop(previous.take());
+            (0..count).for_each(|_| stream.send(WatchInput::Create(WatchCreate::of(everything()))));
+            for _ in 0..count {
+                let response = timeout(self.run.recovery(), stream.recv()).await.ok().flatten();
+                let is_created = matches!(response, Some(WatchResponse::Created { .. }));
+                require_equal(format_args!("creating {count} watchers"), is_created, true)?;
+            }
+            previous = Some(stream);
+        }
+        Ok(())
+    }
+
     pub(super) async fn watch_with_different_options(&mut self) -> Result<(), String> {
         let place = self.any_member();
         let member = self.run.cluster.handle(place).expect("it is present");
