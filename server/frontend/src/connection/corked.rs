@@ -176,7 +176,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame_filter::tests::data_header;
+    use super::super::frame_filter::tests::{data_header, filter};
     use super::*;
     use bytes::Buf;
     use futures_util::FutureExt;
@@ -185,7 +185,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, duplex};
 
     fn corked<S>(socket: S, buffer_bytes_max: usize) -> Corked<S> {
-        Corked::new(socket, buffer_bytes_max, FrameFilter::new(CallLimit::new(u32::MAX), None))
+        Corked::new(socket, buffer_bytes_max, filter(None))
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 use super::bdp_acks::{BDP_ACK, BdpAcks};
 use super::call_limit::CallLimit;
 use super::connection_window::ConnectionWindow;
+use super::malformed::MalformedRequests;
 use std::task::Context;
 use tokio::time::Instant;
 
@@ -36,13 +37,18 @@ pub(super) struct FrameFilter {
     acks: BdpAcks,
     pub(super) call_limit: CallLimit,
     window: Option<ConnectionWindow>,
+    malformed: MalformedRequests,
 }
 
 impl FrameFilter {
     /// Without a `window`, h2's own applies.
-    pub(super) fn new(call_limit: CallLimit, window: Option<ConnectionWindow>) -> FrameFilter {
+    pub(super) fn new(
+        call_limit: CallLimit,
+        window: Option<ConnectionWindow>,
+        malformed: MalformedRequests,
+    ) -> FrameFilter {
         let incoming = Incoming { header: [0; HEADER_BYTES], header_bytes: 0, skipped_bytes: PREFACE_BYTES };
-        FrameFilter { unsent_bytes: 0, incoming, acks: BdpAcks::default(), call_limit, window }
+        FrameFilter { unsent_bytes: 0, incoming, acks: BdpAcks::default(), call_limit, window, malformed }
     }
 
     /// Call it with the first piece of each write.
@@ -59,6 +65,7 @@ impl FrameFilter {
     }
 
     fn replacement(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+        self.malformed.inspect(frame);
         if let (Some(window), Some(increment)) = (&mut self.window, frame.strip_prefix(&WINDOW_UPDATE)) {
             window.withhold(u32::from_be_bytes(*increment.first_chunk()?));
             Some(Vec::new())
@@ -133,6 +140,10 @@ pub(super) mod tests {
         [high, middle, low, DATA, 0, 0, 0, 0, 1]
     }
 
+    pub(in super::super) fn filter(window: Option<ConnectionWindow>) -> FrameFilter {
+        FrameFilter::new(CallLimit::new(u32::MAX), window, MalformedRequests::default())
+    }
+
     fn data_frame(payload: &[u8]) -> Vec<u8> {
         [&data_header(payload.len()), payload].concat()
     }
@@ -142,7 +153,7 @@ pub(super) mod tests {
         fn headers_are_found_wherever_reads_end(payloads: Vec<Vec<u8>>, read_bytes in 1..200_usize) {
             let frames = payloads.iter().flat_map(|payload| data_frame(payload));
             let sent = Vec::from_iter([7; PREFACE_BYTES].into_iter().chain(frames));
-            let (mut incoming, mut found) = (FrameFilter::new(CallLimit::new(1), None).incoming, Vec::new());
+            let (mut incoming, mut found) = (filter(None).incoming, Vec::new());
             for mut read in sent.chunks(read_bytes) {
                 found.extend(std::iter::from_fn(|| incoming.next_header(&mut read)));
             }
@@ -151,7 +162,7 @@ pub(super) mod tests {
 
         #[test]
         fn frames_are_replaced_but_data_that_resembles_them_is_not(write_bytes in 1..40_usize) {
-            let mut filter = FrameFilter::new(CallLimit::new(1), Some(ConnectionWindow::new(Instant::now())));
+            let mut filter = filter(Some(ConnectionWindow::new(Instant::now())));
             let update = [&WINDOW_UPDATE[..], &[0, 1, 0, 0]].concat();
             let data = data_frame(&[&update[..], &BDP_ACK, &BDP_ACK].concat());
             let written = [&data[..], &update, &data].concat();

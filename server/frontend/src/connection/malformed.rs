@@ -1,8 +1,7 @@
 //! Logs clients whose requests h2 rejects as malformed.
 //!
 //! h2 resets such a stream without telling its caller, and has no option to accept an invalid `:authority`. The reset is
-//! therefore detected in what h2 writes. Only control frames are written before the first valid request, so inspecting
-//! them until then costs little and cannot match response data.
+//! therefore detected in what h2 writes. Later resets have other causes, so only those before the first valid request count.
 
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
@@ -14,7 +13,6 @@ use tracing::warn;
 /// The length, type and flags of an RST_STREAM frame. The stream ID and the error code follow.
 const RST_STREAM: [u8; 5] = [0, 0, 4, 3, 0];
 const PROTOCOL_ERROR: [u8; 4] = [0, 0, 0, 1];
-const RST_STREAM_BYTES: usize = 13;
 
 static LINES: LazyLock<(RealClock, LineLimit)> = LazyLock::new(|| (RealClock::start(), LineLimit::new()));
 
@@ -35,9 +33,11 @@ impl MalformedRequests {
         self.is_done.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn inspect(&self, written: &[u8]) {
-        let is_reset = |frame: &[u8]| frame.starts_with(&RST_STREAM) && frame.ends_with(&PROTOCOL_ERROR);
-        if self.is_done.load(Ordering::Relaxed) || !written.windows(RST_STREAM_BYTES).any(is_reset) {
+    pub(super) fn inspect(&self, frame: &[u8]) {
+        if self.is_done.load(Ordering::Relaxed)
+            || !frame.starts_with(&RST_STREAM)
+            || !frame.ends_with(&PROTOCOL_ERROR)
+        {
             return;
         }
         self.stop();

@@ -90,9 +90,10 @@ pub async fn serve(
 ) {
     // Peers limit what they send themselves.
     let window = unread.memory().map(|_| ConnectionWindow::new(Instant::now()));
-    let filter = FrameFilter::new(CallLimit::new(limits.calls_max), window);
+    let malformed = MalformedRequests::new(answers.remote);
+    let filter = FrameFilter::new(CallLimit::new(limits.calls_max), window, malformed.clone());
     let socket = Corked::new(socket, unread.send_buffer_bytes(), filter);
-    let mut driven = pin!(drive(&socket, answers, limits, unread, stop));
+    let mut driven = pin!(drive(&socket, malformed, answers, limits, unread, stop));
     let turns = poll_fn(|cx| match (driven.as_mut().poll(cx), socket.poll_uncork(cx)) {
         (_, Poll::Ready(Err(_))) => Poll::Ready(()),
         (polled, _) => polled,
@@ -103,14 +104,14 @@ pub async fn serve(
 
 async fn drive(
     socket: &Corked<impl AsyncRead + AsyncWrite + Unpin>,
+    malformed: MalformedRequests,
     answers: Answers,
     limits: Limits,
     unread: Unread,
     stop: impl Future<Output = ()>,
 ) {
-    let (turn, malformed) = (Turn::first(), MalformedRequests::new(answers.remote));
-    let handshake =
-        settings(&limits, &unread).handshake::<_, Bytes>(Paced::new(socket, turn.clone(), malformed.clone()));
+    let turn = Turn::first();
+    let handshake = settings(&limits, &unread).handshake::<_, Bytes>(Paced::new(socket, turn.clone()));
     let Ok(Ok(mut connection)) = timeout(HANDSHAKE_MAX, handshake).await else {
         return;
     };

@@ -6,7 +6,6 @@
 //! connections.
 
 use super::limits::TURN_BYTES;
-use super::malformed::MalformedRequests;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct Paced<S> {
     socket: S,
     turn: Turn,
-    malformed: MalformedRequests,
 }
 
 /// `Turn::left_bytes` of a turn that reads nothing, and does not ask for another.
@@ -49,8 +47,8 @@ impl Turn {
 }
 
 impl<S> Paced<S> {
-    pub(super) fn new(socket: S, turn: Turn, malformed: MalformedRequests) -> Paced<S> {
-        Paced { socket, turn, malformed }
+    pub(super) fn new(socket: S, turn: Turn) -> Paced<S> {
+        Paced { socket, turn }
     }
 }
 
@@ -78,7 +76,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.malformed.inspect(bytes);
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 
@@ -87,7 +84,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
         cx: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        pieces.iter().for_each(|piece| self.malformed.inspect(piece));
         Pin::new(&mut self.socket).poll_write_vectored(cx, pieces)
     }
 
@@ -140,7 +136,7 @@ mod tests {
     #[test]
     fn reads_are_limited_per_turn() {
         let turn = Turn::first();
-        let mut socket = Paced::new(Endless, turn.clone(), MalformedRequests::default());
+        let mut socket = Paced::new(Endless, turn.clone());
         assert_eq!(read_all(&mut socket), TURN_BYTES);
         assert_eq!(read_all(&mut socket), 0);
         turn.skip();
