@@ -164,7 +164,11 @@ pub(super) mod tests {
         fn frames_are_replaced_but_data_that_resembles_them_is_not(write_bytes in 1..40_usize) {
             let mut filter = filter(Some(ConnectionWindow::new(Instant::now())));
             let update = [&WINDOW_UPDATE[..], &[0, 1, 0, 0]].concat();
-            let data = data_frame(&[&update[..], &BDP_ACK, &BDP_ACK].concat());
+            // The filter now wants to hold back the next BDP_ACK, and to extend the next window setting.
+            prop_assert!(!filter.acks.holds_back() && filter.call_limit.update(100, 98, || Some(256)));
+            let setting = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 1, 0, 0];
+            let keepalive_ack = [&BDP_ACK[..HEADER_BYTES], &[0; 8]].concat();
+            let data = [data_frame(&[&update[..], &BDP_ACK, &setting].concat()), keepalive_ack].concat();
             let written = [&data[..], &update, &data].concat();
             let (mut rest, mut sent) = (&written[..], Vec::new());
             while !rest.is_empty() {
