@@ -54,8 +54,9 @@ impl MemberError {
 
 /// I36: the error for a copied data directory that ran at the same time as its original.
 pub(crate) fn duplicate(dir: &Path) -> DiskError {
-    let cause = "it is a copy, and has run while its original did, at the member's registered peer URLs; delete the copy, or to move \
-                 the member, stop the original and copy it again (see docs/disaster-recovery.md#volumes-and-disk-images)";
+    let cause = "it is a copy, and has run while its original did, at the member's registered peer URLs; it may have writes \
+                 that the original lacks, so keep it until the cluster is healthy. To make this host the member, stop the original, run \
+                 `detcd ctl member update` with this host's peer URLs, and then `detcd recover join --force` here (see docs/disaster-recovery.md#volumes-and-disk-images)";
     DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(cause) }
 }
 

@@ -263,6 +263,17 @@ async fn clone_of_running_member_is_fenced() {
     assert!(recover(&twin, "check").unwrap_err().contains("is a copy"));
     fill(&cluster.members[2]).await;
     is_whole(&cluster, KEYS).await;
+
+    // Follow the error's advice to make the copy's host the member.
+    let original = &mut cluster.members[2];
+    let id = original.inspect().await.unwrap().member;
+    original.kill();
+    write(&cluster.members[0], "other").await;
+    ctl(&cluster, &format!("member update {id:x} --peer-urls={}", twin.peer_url)).unwrap();
+    recover(&twin, "join --force").unwrap();
+    twin.start();
+    write(&twin, "other").await;
+    assert_eq!((keys(&twin).await, replaced(&twin).len()), (KEYS, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -277,18 +288,24 @@ async fn clone_cannot_form_quorum_with_minority() {
     // Members ping each other every second.
     sleep(Duration::from_secs(5)).await;
     [&*leader, original].iter().for_each(|member| member.signal(Signal::STOP));
-    twin.start();
     // At its second start, the copy has had more starts than the original, like a member that has moved.
+    // Before its third, the peer restarts and forgets the original.
+    let partitioned = "could form a quorum with the voters";
     for (start, reason) in
-        [(1, "is an older copy of the one that last ran"), (2, "could form a quorum with the voters")]
+        [(1, "another copy of this data directory has run"), (2, partitioned), (3, partitioned)]
     {
-        if start == 2 {
-            twin.kill();
-            twin.start();
+        let earlier_lines = if start > 1 { twin.log().matches(reason).count() } else { 0 };
+        if start == 3 {
+            cut_off.kill();
+            cut_off.start();
         }
-        twin.has_logged(reason).await;
+        twin.start();
+        eventually(reason, async || (twin.log().matches(reason).count() > earlier_lines).then_some(())).await;
         let written = timeout(Duration::from_secs(5), cut_off.kv().put(put("k", ""))).await;
-        assert!(!written.is_ok_and(|response| response.is_ok()), "{reason}");
+        assert!(!written.is_ok_and(|response| response.is_ok()), "start {start}");
+        if start < 3 {
+            twin.kill();
+        }
     }
     [&*leader, original].iter().for_each(|member| member.signal(Signal::CONT));
     assert!(!twin.ended().await.success() && twin.log().contains("it is a copy"));

@@ -51,7 +51,7 @@ impl Identity {
         self.shares_identity_with(earlier) && earlier.boot >= self.process.boot
     }
 
-    pub(super) fn shares_identity_with(&self, other: Process) -> bool {
+    fn shares_identity_with(&self, other: Process) -> bool {
         other != self.process && other == sign(self.incarnation, other.boot, other.nonce)
     }
 

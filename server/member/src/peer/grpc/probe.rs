@@ -33,8 +33,8 @@ const VACANT_URL: [ErrorKind; 2] = [ErrorKind::ConnectionRefused, ErrorKind::Not
 
 const IS_SECOND_PROCESS: &str = "another process with this member's identity responds at its peer URLs";
 const IS_UNCHECKED: &str = "the peer has not said what it last saw at this member's peer URLs; asking again";
-const IS_OLDER_COPY: &str = "this data directory is an older copy of the one that last ran at this member's peer URLs, so it \
-     takes no part; if that one is gone, run `detcd ctl member update`";
+const HAS_BRANCHED: &str = "another copy of this data directory has run at this member's peer URLs since the copy was \
+     made, so this one takes no part; see docs/disaster-recovery.md#volumes-and-disk-images";
 const MAY_BE_PARTITIONED: &str = "this member's peer URLs are silent, and a process there could form a quorum with the voters that \
      this one cannot reach, so it takes no part; start those voters, or make the URLs reach this process";
 
@@ -163,11 +163,14 @@ impl Prober {
         let Ok(response) = self.ping(channel, &[], self.dialer.response_timeout()).await else {
             return Some(IS_UNCHECKED);
         };
-        // A member that has never been reachable at its URLs depends on the fallback connection.
-        let last_seen =
-            response.sighting?.process.filter(|process| identity.shares_identity_with(*process))?;
-        if identity.has_branched_from(last_seen) {
-            return Some(IS_OLDER_COPY);
+        // A peer that has seen no process there proves nothing, because it may have started behind the
+        // partition.
+        if response
+            .sighting
+            .and_then(|seen| seen.process)
+            .is_some_and(|seen| identity.has_branched_from(seen))
+        {
+            return Some(HAS_BRANCHED);
         }
         (!is_vacant && addresses.unreached_voters_are_quorum()).then_some(MAY_BE_PARTITIONED)
     }
