@@ -6,8 +6,11 @@
 //! h2 returns a connection's flow-control credit only when a call has read the data, so one call that waits would stop all others.
 //! h2 therefore has the largest window, and this module passes its credit on as data leaves the socket.
 
+use super::limits::WIDE_WINDOW_BYTES;
+use std::pin::Pin;
+use std::task::Context;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 
 /// What HTTP/2 lets a client send before any WINDOW_UPDATE.
 const INITIAL_CREDIT_BYTES: i64 = 65_535;
@@ -17,6 +20,9 @@ const WINDOW_BYTES_MIN: i64 = 128 * 1024;
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
 /// The window has room for the data of this many round trips, so it grows until the link is full.
 const ROUND_TRIPS: f64 = 2.0;
+/// A client that stops this long within a large message gets credit for a stream's whole window, because it may be waiting until it
+/// can send a piece of that size.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct ConnectionWindow {
@@ -36,6 +42,8 @@ pub(super) struct ConnectionWindow {
     /// The data since then.
     added_bytes: usize,
     may_grant: bool,
+    silence_check: Option<Pin<Box<Sleep>>>,
+    is_silent: bool,
 }
 
 impl ConnectionWindow {
@@ -50,6 +58,8 @@ impl ConnectionWindow {
             measured_at: now,
             added_bytes: 0,
             may_grant: false,
+            silence_check: None,
+            is_silent: false,
         }
     }
 
@@ -70,6 +80,28 @@ impl ConnectionWindow {
         self.may_grant = true;
     }
 
+    /// Call it after each read from the socket. Returns whether `grant` must be called.
+    pub(super) fn poll_silence(&mut self, cx: &mut Context<'_>, is_in_large_message: bool) -> bool {
+        let check = self.silence_check.take();
+        if !is_in_large_message {
+            return false;
+        }
+        let (mut check, mut is_due) = (check.unwrap_or_else(|| Box::pin(sleep(SILENCE_MAX))), false);
+        while check.as_mut().poll(cx).is_ready() {
+            check.as_mut().reset(self.check_silence(Instant::now()));
+            is_due = self.is_silent;
+        }
+        self.silence_check = Some(check);
+        is_due
+    }
+
+    /// Returns the time of the next check.
+    fn check_silence(&mut self, now: Instant) -> Instant {
+        self.is_silent = self.measured_at + SILENCE_MAX <= now;
+        self.may_grant |= self.is_silent;
+        (if self.is_silent { now } else { self.measured_at }) + SILENCE_MAX
+    }
+
     /// Returns the increment of the WINDOW_UPDATE that the caller must send, if one is due.
     pub(super) fn grant(&mut self, now: impl FnOnce() -> Instant) -> Option<u32> {
         let now = std::mem::take(&mut self.may_grant).then(now)?;
@@ -78,7 +110,9 @@ impl ConnectionWindow {
         self.recent_bytes =
             self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
         self.size_bytes = self.size_bytes.max(WINDOW_BYTES_MIN + (ROUND_TRIPS * self.recent_bytes) as i64);
-        let missing_bytes = self.size_bytes - self.credit_bytes;
+        // The extra credit is given once, so a link that has only paused keeps its short queue afterwards.
+        let extra_bytes = if std::mem::take(&mut self.is_silent) { WIDE_WINDOW_BYTES } else { 0 };
+        let missing_bytes = self.size_bytes + i64::from(extra_bytes) - self.credit_bytes;
         if missing_bytes < self.size_bytes / 4 || self.withheld_bytes == 0 {
             return None;
         }
@@ -148,6 +182,30 @@ mod tests {
             granted_bytes += window.grant(|| start + Duration::from_secs(second)).unwrap_or(0);
             assert!(window.credit_bytes > 1 << 20, "after {granted_bytes} bytes: {window:?}");
         }
+    }
+
+    #[test]
+    fn silence_gives_extra_credit_that_is_not_renewed() {
+        let mut now = Instant::now();
+        let mut window = ConnectionWindow::new(now);
+        window.withhold(1 << 30);
+        let mut credit_after = |delay, data_bytes| {
+            now += delay;
+            if data_bytes > 0 {
+                window.note_data(data_bytes);
+                window.grant(|| now);
+            }
+            assert!(window.check_silence(now) > now);
+            window.grant(|| now);
+            window.credit_bytes
+        };
+        for _ in 0..10 {
+            assert!(credit_after(SILENCE_MAX / 2, 1000) < 2 * WINDOW_BYTES_MIN);
+        }
+        let credit_bytes = credit_after(SILENCE_MAX, 0);
+        assert!(credit_bytes > i64::from(WIDE_WINDOW_BYTES));
+        assert_eq!(credit_after(SILENCE_MAX, 0), credit_bytes);
+        assert_eq!(credit_after(Duration::ZERO, 100_000), credit_bytes - 100_000);
     }
 
     #[test]

@@ -3,7 +3,6 @@
 //! h2 writes and flushes after every DATA frame of 256 bytes or more. That is two system calls for one such response, because
 //! its trailers follow, and one for every 16 KiB of a large one. Copying the frames costs much less.
 
-use super::call_limit::CallLimit;
 use super::frame_filter::{FrameFilter, Verdict};
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -46,8 +45,8 @@ impl<S> Corked<S> {
         }))
     }
 
-    pub(super) fn with_call_limit<T>(&self, change: impl FnOnce(&mut CallLimit) -> T) -> T {
-        change(&mut self.lock().filter.call_limit)
+    pub(super) fn with_filter<T>(&self, change: impl FnOnce(&mut FrameFilter) -> T) -> T {
+        change(&mut self.lock().filter)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<S>> {

@@ -36,7 +36,7 @@ pub(super) struct FrameFilter {
     incoming: Incoming,
     acks: BdpAcks,
     pub(super) call_limit: CallLimit,
-    window: Option<ConnectionWindow>,
+    pub(super) window: Option<ConnectionWindow>,
     malformed: MalformedRequests,
 }
 

@@ -192,10 +192,14 @@ fn adjust_limits(
 ) {
     let is_wide = window.is_wide(cx, || !unread.is_crowded());
     let size_bytes = unread.next_window_bytes(window.size_bytes(), is_wide);
-    let has_new_limit = socket.with_call_limit(|limit| {
-        limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max())
+    let is_in_large_message = window.is_reading_large_message();
+    let (has_new_limit, has_new_credit) = socket.with_filter(|filter| {
+        (
+            filter.call_limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max()),
+            filter.window.as_mut().is_some_and(|window| window.poll_silence(cx, is_in_large_message)),
+        )
     });
-    if window.resize(connection, size_bytes, has_new_limit) {
+    if window.resize(connection, size_bytes, has_new_limit) || has_new_credit {
         cx.waker().wake_by_ref();
     }
 }

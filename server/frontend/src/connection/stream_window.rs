@@ -57,9 +57,13 @@ impl StreamWindow {
         Frames { stream, released, wide_streams, is_listed: false, is_wide: false }
     }
 
+    pub(super) fn is_reading_large_message(&self) -> bool {
+        self.wide_streams.load(Ordering::Relaxed) > 0
+    }
+
     /// Whether a stream needs a wide window. If it `may_keep` that, also whether one has needed it recently.
     pub(super) fn is_wide(&mut self, cx: &mut Context<'_>, may_keep: impl FnOnce() -> bool) -> bool {
-        let is_needed = self.wide_streams.load(Ordering::Relaxed) > 0;
+        let is_needed = self.is_reading_large_message();
         if std::mem::replace(&mut self.was_wide, is_needed) && !is_needed {
             self.kept_until = Some(Box::pin(sleep(WIDE_WINDOW_KEPT)));
         }

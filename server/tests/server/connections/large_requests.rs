@@ -91,6 +91,22 @@ async fn small_puts_overtake_unfinished_uploads_on_same_connection() {
 async fn large_request_gets_large_flow_control_window() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let request = framed(&put("key/large", vec![7; 1_400_000]));
+    let mut call = Connection::to(&cluster.members[0]).await.begin(head(PUT)).await;
+    call.send_in_pieces(request.slice(..1000), 1000).await;
+    // h2's client caps the capacity of a stream at its send buffer.
+    call.send.reserve_capacity(300_000);
+    while call.send.capacity() < 300_000 {
+        let widened = timeout(PATIENCE, poll_fn(|cx| call.send.poll_capacity(cx))).await;
+        widened.expect("the window stays small").unwrap().unwrap();
+    }
+    call.send.send_data(request.slice(1000..), true).unwrap();
+    assert_eq!(call.end().await.unwrap().code(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connection_window_grows_on_fast_link() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let request = framed(&put("key/large", vec![7; 1_400_000]));
     let (mut connection, widened_by) = (Connection::to(&cluster.members[0]).await, Instant::now() + PATIENCE);
     let mut widest_bytes = 0;
     // The connection's window follows the rate, which is low at times on a busy machine.
