@@ -35,7 +35,7 @@ use crate::published::Publisher;
 use crate::query::{Inspection, Query, QueueLengths};
 use crate::readers::Readers;
 use crate::replies::Replies;
-use crate::storage::value_store::ValueStore;
+use crate::storage::value_store::{Room, ValueStore};
 use crate::storage::wal::WalReader;
 use bytes::Bytes;
 use detcd_engine::effects::Effects;
@@ -253,7 +253,8 @@ impl MainLoop {
         let (store, spare_bytes) = (&self.sinks.store, limits.spare_bytes(used_index_bytes(state)));
         let is_contended = store.memory.is_contended(Use::Sorts);
         store.stalls.note_peak(std::mem::take(&mut self.index_peak_bytes));
-        let revoked = store.stalls.survey(now, full_index_bytes(state), spare_bytes, is_contended);
+        let room = Room { spare_bytes, buffered_bytes_max: limits.guaranteed_bytes, is_contended };
+        let revoked = store.stalls.survey(now, full_index_bytes(state), room);
         if !revoked.is_empty() {
             tracing::warn!(
                 streams = revoked.len(),

@@ -23,7 +23,7 @@ mod size;
 mod sliced;
 mod streamed;
 
-pub(crate) use crate::storage::value_store::Items;
+pub(crate) use crate::storage::value_store::{Holdings, Items};
 pub(crate) use error::{ReadError, revocable};
 pub(crate) use evaluate::{Evaluator, RangeEncoding};
 pub(crate) use events::{Events, LargeEvents, LazyEvents, QueuedEvents, event_count};

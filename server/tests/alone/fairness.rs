@@ -2,7 +2,7 @@
 
 use detcd::pb;
 use detcd_testkit::load::large::{KEYS, all, ask_for_all, fill, key, put_and_look};
-use detcd_testkit::raw::{Connection, RANGE, framed, head};
+use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, put};
 use prost::Message;
 use std::time::Duration;
@@ -159,6 +159,42 @@ async fn unread_range_streams_stay_within_the_budget() {
     assert_eq!(merged(first, stream).await.kvs.len(), 200);
     let used_kb = member.anon_kb();
     assert!(used_kb < BUDGET_KB, "1,000 unread streams take {used_kb} kB");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn unread_range_streams_and_puts_do_not_hold_large_values() {
+    let _machine = crate::MACHINE.read().await;
+    const BUDGET_KB: u64 = 128 * 1024;
+    let cluster = Cluster::alone(&[&format!("--memory-budget-bytes={}", BUDGET_KB * 1024)]).await;
+    let (member, value) = (&cluster.members[0], vec![b'v'; 200_000]);
+    for number in 0..1000 {
+        member.kv().put(put(key(number), value.clone())).await.unwrap();
+    }
+    for method in ["/etcdserverpb.KV/RangeStream", PUT] {
+        let (mut connection, mut unread) = (Connection::to(member).await, Vec::new());
+        for key in (0..1000).map(key) {
+            let request = match method {
+                PUT => framed(&pb::PutRequest { prev_kv: true, ..put(key, "") }),
+                _ => framed(&pb::RangeRequest { key: key.into(), ..Default::default() }),
+            };
+            let mut call = connection.begin(head(method)).await;
+            call.send.send_data(request, true).unwrap();
+            unread.push(call);
+        }
+        for call in &mut unread {
+            call.wait_for_head().await.unwrap();
+        }
+        // The headers of a stream precede its first message.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let used_kb = member.anon_kb();
+        assert!(used_kb < BUDGET_KB, "1,000 unread calls of {method} take {used_kb} kB");
+        let last = unread.pop().unwrap();
+        drop(unread);
+        let end = last.end().await.unwrap();
+        assert_eq!(end.code(), Some(0));
+        assert!(end.data.windows(value.len()).any(|bytes| bytes == value));
+    }
 }
 
 /// The chunks of a stream as one answer.

@@ -158,7 +158,13 @@ async fn open_stream(
     let begin_turn = |cx: &mut Context<'_>| Messages::lock(&messages).begin_turn(cx);
     let work = async {
         let (has_request, requests) = (Messages::lock(&messages).held_bytes() > 0, Arc::clone(&messages));
-        let requests = stream::poll_fn(move |cx| Messages::lock(&requests).poll_message(cx));
+        let requests = stream::poll_fn(move |cx| {
+            let mut messages = Messages::lock(&requests);
+            let message = ready!(messages.poll_message(cx));
+            // A stream can stay open for ever, so it keeps no reservation.
+            drop(messages.take_claim());
+            Poll::Ready(message)
+        });
         let mut responses =
             services.answer_stream(handler, &head.metadata, requests, Arc::clone(&call)).await?.fuse();
         // A renewal that came with the headers is answered in one write with the response's. Otherwise the client may

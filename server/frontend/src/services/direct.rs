@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use tonic::metadata::MetadataMap;
@@ -44,6 +45,7 @@ impl UnaryHandler {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamHandler {
+    Range,
     KeepAlive,
     Watch,
     PeerLog,
@@ -58,6 +60,7 @@ impl Services {
         self.direct.as_ref()?;
         Some(match path.strip_prefix('/').unwrap_or(path).strip_prefix("etcdserverpb.")? {
             "KV/Range" => Handler::Unary(UnaryHandler::Range),
+            "KV/RangeStream" => Handler::Stream(StreamHandler::Range),
             "KV/Put" => Handler::Unary(UnaryHandler::Put),
             "KV/DeleteRange" => Handler::Unary(UnaryHandler::DeleteRange),
             "KV/Txn" => Handler::Unary(UnaryHandler::Txn),
@@ -81,7 +84,7 @@ impl Services {
                 Framed::in_pieces(service.range_answer(metadata, decoded(message)?).await?)
             }),
             UnaryHandler::Put => {
-                Box::pin(async move { Framed::whole(&service.put(metadata, decoded(message)?).await?) })
+                Box::pin(async move { Framed::of(service.put_answer(metadata, decoded(message)?).await?) })
             }
             UnaryHandler::DeleteRange => Box::pin(async move {
                 Framed::of(service.delete_range_answer(metadata, decoded(message)?).await?)
@@ -114,6 +117,12 @@ impl Services {
             }
         });
         Ok(match handler {
+            StreamHandler::Range => {
+                let request = pin!(requests).next().await.unwrap_or_else(|| Err(Status::unknown("EOF")))?;
+                let chunks = service().range_stream_answers(metadata, decoded(request)?);
+                let chunks = call.metered(pin!(chunks)).await?;
+                count(chunks.map(|chunk| Framed::in_pieces(chunk?)), call)
+            }
             StreamHandler::KeepAlive => {
                 let responses =
                     Arc::clone(service()).keep_alives(metadata, requests.map(|message| decoded(message?)))?;

@@ -5,15 +5,16 @@ use super::{CallMetadata, Service};
 use crate::handle::MemberHandle;
 use crate::pb;
 use crate::reads::{
-    Items, MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
-    Unloaded, is_quick_to_lay_out, is_small, revocable,
+    Items, MaybeLoaded, Outgoing, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse, Unloaded,
+    is_quick_to_lay_out, is_small, revocable,
 };
 use crate::replies::Completion;
 use crate::wire::error::status;
 use crate::wire::{EncodedTxn, kv, txn};
 use detcd_engine::request::{Call, RangeRequest, Reply};
 use detcd_engine::txn::{check, is_serializable};
-use futures_util::stream;
+use futures_util::TryStreamExt;
+use futures_util::stream::{self, BoxStream};
 use std::pin::Pin;
 use tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
@@ -42,6 +43,27 @@ impl Service {
         Ok(answer)
     }
 
+    /// Handles a RangeStream on any transport. Each item is one `RangeStreamResponse`.
+    ///
+    /// # Errors
+    /// Returns etcd's status codes and messages; see `wire::error`.
+    #[doc(hidden)]
+    pub async fn range_stream_answers(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::RangeRequest,
+    ) -> Result<BoxStream<'static, Result<StreamedResponse, Status>>, Status> {
+        let metadata = self.read_metadata(metadata, request.serializable)?;
+        let range = kv::range_stream_request(request)?;
+        let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
+        let (member, holdings, open) = (self.member.clone(), source.holdings(), source.open_stream());
+        let chunks = stream::try_unfold(chunks, move |chunks| {
+            let _counted_until_dropped = &open;
+            next_chunk(member.clone(), source.clone(), chunks)
+        });
+        Ok(revocable(&self.member.store, Box::pin(chunks.err_into()), Items::Messages, holdings))
+    }
+
     async fn find<T: RangeEncoding>(
         &self,
         metadata: CallMetadata,
@@ -66,10 +88,22 @@ impl Service {
         metadata: &MetadataMap,
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
+        self.put_answer(metadata, request).await?.into_message().await
+    }
+
+    /// Handles a Put on any transport.
+    ///
+    /// # Errors
+    /// Returns etcd's status codes and messages; see `wire::error`.
+    #[doc(hidden)]
+    pub async fn put_answer(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::PutRequest,
+    ) -> Result<Outgoing<pb::PutResponse>, Status> {
         let metadata = self.call_metadata(metadata)?;
         let put = kv::put_request(request).map_err(status)?;
-        let Reply { revision, term, response } = self.call(metadata, put).await?;
-        Ok(kv::put_response(self.header(revision, term), response))
+        Ok(self.call_outgoing(metadata, put, kv::put_response).await?)
     }
 
     /// Handles a DeleteRange on any transport.
@@ -153,16 +187,15 @@ async fn next_chunk(
     member: MemberHandle,
     source: Source,
     mut chunks: RangeChunks,
-) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), ReadError> {
+) -> Result<Option<(StreamedResponse, RangeChunks)>, ReadError> {
     let size_bytes = source.share_bytes();
-    let (mut chunk, chunks) = match chunks.looks_at_keys() {
-        true => member.run_on_reader(move || (chunks.next_chunk_within(size_bytes), chunks)).await?,
-        false => (chunks.next_chunk_within(size_bytes), chunks),
+    let (chunk, chunks) = match chunks.looks_at_keys() {
+        true => member.run_on_reader(move || (chunks.next_streamed(size_bytes), chunks)).await?,
+        false => (chunks.next_streamed(size_bytes), chunks),
     };
-    if let Some(response) = chunk.as_mut().and_then(|chunk| chunk.range_response.as_mut()) {
-        source.load(response.kvs.as_mut_slice(), Purpose::STREAM).await?;
-    }
-    Ok((chunk, chunks))
+    let Some(mut chunk) = chunk else { return Ok(None) };
+    chunk.load_from(source).await?;
+    Ok(Some((chunk, chunks)))
 }
 
 #[tonic::async_trait]
@@ -181,21 +214,11 @@ impl pb::kv_server::Kv for Service {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let metadata = self.read_metadata(request.metadata(), request.get_ref().serializable)?;
-        let range = kv::range_stream_request(request.into_inner())?;
-        let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
-        let (member, has_reservation) = (self.member.clone(), source.has_reservation());
-        let chunks = stream::unfold(Some((chunks, source.open_stream())), move |state| {
-            let (member, source) = (member.clone(), source.clone());
-            async move {
-                let (chunks, open) = state?;
-                match next_chunk(member, source, chunks).await {
-                    Ok((chunk, chunks)) => Some((Ok(chunk?), Some((chunks, open)))),
-                    Err(refusal) => Some((Err(refusal.into()), None)),
-                }
-            }
-        });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks), Items::Messages, has_reservation)))
+        let (metadata, _, request) = request.into_parts();
+        let chunks = self.range_stream_answers(&metadata, request).await?;
+        Ok(Response::new(Box::pin(
+            chunks.and_then(|chunk| Outgoing::Streamed(Box::new(chunk)).into_message()),
+        )))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -6,7 +6,7 @@ use crate::clock::Stopwatch;
 use crate::handle::Origin;
 use crate::pb;
 use crate::readers::KEYS_PER_STEP;
-use crate::reads::{Items, revocable};
+use crate::reads::{Holdings, Items, revocable};
 use crate::wire::error::status;
 use crate::wire::maintenance;
 use detcd_engine::etcd_file::{FileHash, HashKv, KvHash};
@@ -135,7 +135,12 @@ impl pb::maintenance_server::Maintenance for Service {
                 }
             }
         });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(messages), Items::Messages, false)))
+        Ok(Response::new(revocable(
+            &self.member.store,
+            Box::pin(messages),
+            Items::Messages,
+            Holdings::default(),
+        )))
     }
 
     async fn defragment(

@@ -9,7 +9,7 @@ use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::observation::activity::WatchRegistration;
 use crate::pb;
-use crate::reads::{Events, Items, Outgoing, ReadError, StreamedResponse, revocable};
+use crate::reads::{Events, Holdings, Items, Outgoing, ReadError, StreamedResponse, revocable};
 use crate::wire::watch;
 use detcd_engine::request::Reply;
 use detcd_engine::request::Request::MemberList;
@@ -59,7 +59,7 @@ impl Service {
             client_half_closed: false,
         });
         let responses = stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open))));
-        Ok(revocable(&self.member.store, responses.boxed(), Items::Messages, false))
+        Ok(revocable(&self.member.store, responses.boxed(), Items::Messages, Holdings::default()))
     }
 }
 

@@ -1,7 +1,6 @@
 //! The errors of requests that load values.
 
-use crate::storage::value_store::Items;
-use crate::storage::value_store::{Unreadable, ValueStore};
+use crate::storage::value_store::{Holdings, Items, Unreadable, ValueStore};
 use crate::wire::error::status;
 use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::request::RequestError;
@@ -55,12 +54,12 @@ pub(crate) fn revocable<T: Send + 'static>(
     store: &ValueStore,
     stream: BoxStream<'static, Result<T, Status>>,
     items: Items,
-    has_reservation: bool,
+    holdings: Holdings,
 ) -> BoxStream<'static, Result<T, Status>> {
     let revoked = || {
         Err(Status::unavailable(
             "etcdserver: the response was not read while its memory was needed; retry, and read it without pauses",
         ))
     };
-    store.stalls.watch(stream, items, has_reservation, revoked)
+    store.stalls.watch(stream, items, holdings, revoked)
 }

@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 /// `RangeResponse.kvs` and `PutResponse.prev_kv`.
 const KVS: u32 = 2;
+/// `RangeStreamResponse.range_response`.
+const RANGE_RESPONSE: u32 = 1;
 /// `DeleteRangeResponse.prev_kvs`.
 const PREV_KVS: u32 = 3;
 /// `TxnResponse.responses`.
@@ -64,11 +66,20 @@ impl Layout {
         Layout::range(header, found_field(KVS, kvs, keys_only), more, count)
     }
 
+    pub(super) fn of_range_chunk(header: Header, found: RangeResponse) -> Layout {
+        Layout::default().nested(RANGE_RESPONSE, Layout::of_range(header, found))
+    }
+
     fn range(header: Header, kvs: RecordField, more: bool, counted: u64) -> Layout {
         Layout::default()
             .fields(&pb::RangeResponse { header, ..Default::default() })
             .records(kvs)
             .fields(&pb::RangeResponse { more, count: count(counted), ..Default::default() })
+    }
+
+    pub(super) fn of_put(header: Header, prev_kv: Option<RecordRef>) -> Layout {
+        let head = Layout::default().fields(&pb::PutResponse { header, prev_kv: None });
+        head.records(found_field(KVS, Vec::from_iter(prev_kv), false))
     }
 
     pub(super) fn of_delete(header: Header, response: DeleteRangeResponse) -> Layout {
@@ -99,9 +110,7 @@ impl Layout {
                 (OP_RANGE, of_range(within_txn(revision), response))
             }
             TxnOpResponse::Put { revision, prev_kv } => {
-                let head = Layout::default()
-                    .fields(&pb::PutResponse { header: within_txn(revision), prev_kv: None });
-                (OP_PUT, head.records(found_field(KVS, Vec::from_iter(prev_kv), false)))
+                (OP_PUT, Layout::of_put(within_txn(revision), prev_kv))
             }
             TxnOpResponse::DeleteRange { revision, response } => {
                 (OP_DELETE, Layout::of_delete(within_txn(revision), response))

@@ -8,7 +8,9 @@ use super::error::ReadError;
 use super::size::is_small;
 use crate::disk::DiskError;
 use crate::memory::{Reservation, Use};
-use crate::storage::value_store::{Caching, OpenStream, Unreadable, ValueStore, Verdict, window_len_within};
+use crate::storage::value_store::{
+    Caching, Holdings, OpenStream, Unreadable, ValueStore, Verdict, window_len_within,
+};
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::request::{Reply, RequestError};
@@ -170,8 +172,12 @@ impl Source {
         });
     }
 
-    pub(crate) fn has_reservation(&self) -> bool {
-        self.reservation.is_some()
+    pub(crate) fn holdings(&self) -> Holdings {
+        Holdings {
+            has_reservation: self.reservation.is_some(),
+            newest_run: self.values.run_numbers().max().unwrap_or(0),
+            buffered_bytes: self.values.buffered_bytes(),
+        }
     }
 
     async fn take(&self, purpose: Use, size_bytes: u64) -> Option<Reservation> {

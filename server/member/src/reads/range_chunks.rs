@@ -6,10 +6,10 @@
 
 use super::evaluate::RangeEncoding;
 use super::records::{Records, field_bytes, key_value};
+use super::streamed::StreamedResponse;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::wire::KeyValue;
-use crate::wire::kv::count;
+use crate::wire::kv::range_response;
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{RangeResponse, RecordRef};
 
@@ -72,31 +72,34 @@ impl RangeChunks {
 
     /// Returns the next chunk, or `None` after the last.
     pub fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
-        self.next_chunk_within(Self::CHUNK_BYTES)
+        let (header, found) = self.next_records(Self::CHUNK_BYTES)?;
+        Some(pb::RangeStreamResponse { range_response: Some(range_response(header, found)) })
     }
 
-    /// Like `next_chunk`, with a lower target size.
-    pub(crate) fn next_chunk_within(&mut self, size_bytes: usize) -> Option<pb::RangeStreamResponse> {
+    /// Like `next_chunk`, with a lower target size, for a message whose values are loaded as it is sent.
+    pub(crate) fn next_streamed(&mut self, size_bytes: usize) -> Option<StreamedResponse> {
+        let (header, found) = self.next_records(size_bytes.min(Self::CHUNK_BYTES))?;
+        Some(StreamedResponse::of_range_chunk(header, found))
+    }
+
+    fn next_records(&mut self, size_bytes: usize) -> Option<(Option<pb::ResponseHeader>, RangeResponse)> {
         if self.is_finished {
             return None;
         }
-        let (mut kvs, mut bytes): (Vec<KeyValue>, usize) = (Vec::new(), 0);
-        while bytes < size_bytes.min(Self::CHUNK_BYTES)
+        let (mut kvs, mut bytes, keys_only) = (Vec::new(), 0, self.keys_only);
+        while bytes < size_bytes
             && let Some(record) = self.ahead.take()
         {
-            let record = key_value(record, self.keys_only);
-            bytes += field_bytes(&record);
+            bytes += field_bytes(&key_value(record.clone(), keys_only));
             kvs.push(record);
             self.ahead = self.records.next();
         }
-        let mut chunk = pb::RangeResponse { kvs, ..Default::default() };
-        if self.ahead.is_none() {
-            self.is_finished = true;
-            chunk.header = self.header;
-            chunk.more = self.more.unwrap_or_else(|| self.records.has_more());
-            chunk.count = count(self.count);
+        self.is_finished = self.ahead.is_none();
+        if !self.is_finished {
+            return Some((None, RangeResponse { kvs, keys_only, more: false, count: 0 }));
         }
-        Some(pb::RangeStreamResponse { range_response: Some(chunk) })
+        let more = self.more.unwrap_or_else(|| self.records.has_more());
+        Some((self.header, RangeResponse { kvs, keys_only, more, count: self.count }))
     }
 }
 

@@ -104,6 +104,11 @@ fn merged_chunks_and_joined_pieces_match_range_response() {
             let whole = range_response(HEADER, found.clone());
             let encoded = whole.encode_to_vec();
             assert!(joined(RangeAnswer::of_found(HEADER, found.clone())) == encoded, "{request:?}");
+            let [mut built, mut streamed] = [(); 2].map(|()| RangeChunks::of_found(HEADER, found.clone()));
+            while let Some(chunk) = streamed.next_streamed(usize::MAX) {
+                assert!(joined(chunk) == built.next_chunk().unwrap().encode_to_vec(), "{request:?}");
+            }
+            assert!(built.next_chunk().is_none(), "{request:?}");
             let (of_found, chunks) = merged(RangeChunks::of_found(HEADER, found));
             assert!(of_found == whole, "{request:?}");
             chunks_max = chunks_max.max(chunks);

@@ -28,6 +28,7 @@ pub(crate) fn is_quick_to_lay_out(response: &Response) -> bool {
 fn is_within(response: &Response, limit_bytes: usize) -> bool {
     let mut room_bytes = small_bytes_max().min(limit_bytes);
     match response {
+        Response::Put(prev_kv) => fits(prev_kv.as_slice(), false, &mut room_bytes),
         Response::DeleteRange(delete) => fits(&delete.prev_kvs, false, &mut room_bytes),
         Response::Txn(txn) => txn_fits(txn, &mut room_bytes),
         _ => true,

@@ -94,6 +94,14 @@ impl StreamedResponse {
         StreamedResponse::new(Scans::new(held).layout(header, scan))
     }
 
+    /// One message of a RangeStream.
+    pub(super) fn of_range_chunk(
+        header: Option<pb::ResponseHeader>,
+        found: RangeResponse,
+    ) -> StreamedResponse {
+        StreamedResponse::new(Layout::of_range_chunk(header, found))
+    }
+
     /// The response to a Txn. This scans all keys of its ranges once.
     pub(super) fn of_listed_txn(
         header: Option<pb::ResponseHeader>,
@@ -107,10 +115,11 @@ impl StreamedResponse {
         }))
     }
 
-    /// The response to a Txn or a DeleteRange. Takes time linear in the number of records.
+    /// The response to a write. Takes time linear in the number of records.
     pub(crate) fn of_reply(header: Option<pb::ResponseHeader>, response: Response) -> StreamedResponse {
         probe!("reply_streamed");
         StreamedResponse::new(match response {
+            Response::Put(prev_kv) => Layout::of_put(header, prev_kv),
             Response::DeleteRange(delete) => Layout::of_delete(header, delete),
             Response::Txn(txn) => Layout::of_txn(header, txn, &mut Layout::of_range),
             _ => unreachable!("every other response is small"),
@@ -229,9 +238,9 @@ impl StreamedResponse {
         let next = async |mut response: StreamedResponse| {
             Ok(response.load_piece().await?.map(|piece| (piece, response)))
         };
-        match self.source.as_deref().map(|(source, _)| (source.store(), source.has_reservation())) {
-            Some((store, has_reservation)) => {
-                revocable(&store, stream::try_unfold(self, next).boxed(), Items::Pieces, has_reservation)
+        match self.source.as_deref().map(|(source, _)| (source.store(), source.holdings())) {
+            Some((store, holdings)) => {
+                revocable(&store, stream::try_unfold(self, next).boxed(), Items::Pieces, holdings)
             }
             None => stream::try_unfold(self, next).boxed(),
         }

@@ -4,12 +4,16 @@
 //! index, so the cost is estimated by how much the index has shrunk since the message began or, for a stream
 //! of many messages, since the client last read. A response that holds a memory reservation is also
 //! terminated if other reads are waiting for that memory.
+//!
+//! A response also keeps the write buffers of its view after they have been flushed. Responses that began
+//! between the same two flushes share them.
 
 use super::lock;
 use detcd_engine::probe;
 use detcd_engine::time::Time;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
@@ -26,7 +30,7 @@ pub(crate) struct Stalls(Mutex<Registry>);
 
 #[derive(Default)]
 struct Registry {
-    streams: Vec<Weak<dyn Watched>>,
+    streams: Vec<(Weak<dyn Watched>, Holdings)>,
     index_bytes: u64,
     /// The sum of all decreases of `index_bytes`.
     freed_bytes: u64,
@@ -44,6 +48,45 @@ pub(crate) enum Items {
     Pieces,
 }
 
+/// What a stream keeps in memory besides its versions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Holdings {
+    pub(crate) has_reservation: bool,
+    /// The newest index run of its view. Each flush writes one, so this identifies the write buffers.
+    pub(crate) newest_run: u64,
+    /// The size of those buffers.
+    pub(crate) buffered_bytes: u64,
+}
+
+/// The memory that stalled streams may keep.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    /// For the versions of one stream that have left the index.
+    pub(crate) spare_bytes: u64,
+    /// For the write buffers of all streams.
+    pub(crate) buffered_bytes_max: u64,
+    /// Whether reads are waiting for a reservation.
+    pub(crate) is_contended: bool,
+}
+
+impl Registry {
+    /// The `newest_run` up to which write buffers exceed the limit, if the more recent ones are kept.
+    fn excess_buffers(&self, limit_bytes: u64) -> Option<u64> {
+        let mut by_run = BTreeMap::<u64, u64>::new();
+        for (_, held) in &self.streams {
+            let size_bytes = by_run.entry(held.newest_run).or_default();
+            *size_bytes = held.buffered_bytes.max(*size_bytes);
+        }
+        let mut total_bytes = 0;
+        let mut exceeds = |size_bytes: u64| {
+            total_bytes += size_bytes;
+            total_bytes > limit_bytes
+        };
+        // The newest may still be the store's own.
+        by_run.into_iter().rev().skip(1).find(|(_, size_bytes)| exceeds(*size_bytes)).map(|(run, _)| run)
+    }
+}
+
 struct Slot<T> {
     /// The wrapped stream. `None` once it is revoked.
     stream: Option<BoxStream<'static, T>>,
@@ -51,24 +94,22 @@ struct Slot<T> {
     awaits_client: bool,
     /// When `survey` first found the stream idle after its last poll.
     idle_since: Option<Moment>,
-    has_reservation: bool,
     /// For `Items::Pieces`, `freed_bytes` when the message began.
     freed_at_start_bytes: Option<u64>,
 }
 
 trait Watched: Send + Sync {
-    /// Takes the stream if it is idle and `is_too_old(since, has_reservation)` returns `true`.
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage>;
+    /// Takes the stream if it is idle and `is_too_old(since)` returns `true`.
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage>;
 }
 
 impl<T: 'static> Watched for Mutex<Slot<T>> {
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage> {
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage> {
         // If the slot is locked, the stream is being polled and so is not stalled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
         let (idle_since, freed_bytes) = *slot.idle_since.get_or_insert(now);
-        let (since, has_reservation) =
-            ((idle_since, slot.freed_at_start_bytes.unwrap_or(freed_bytes)), slot.has_reservation);
-        slot.stream.take_if(|_| is_too_old(since, has_reservation)).map(|stream| Box::new(stream) as Garbage)
+        let since = (idle_since, slot.freed_at_start_bytes.unwrap_or(freed_bytes));
+        slot.stream.take_if(|_| is_too_old(since)).map(|stream| Box::new(stream) as Garbage)
     }
 }
 
@@ -79,20 +120,14 @@ impl Stalls {
         &self,
         stream: BoxStream<'static, T>,
         items: Items,
-        has_reservation: bool,
+        holdings: Holdings,
         revoked: fn() -> T,
     ) -> BoxStream<'static, T> {
         let mut registry = lock(&self.0);
         let freed_at_start_bytes = (items == Items::Pieces).then_some(registry.freed_bytes);
-        let slot = Slot {
-            stream: Some(stream),
-            awaits_client: true,
-            idle_since: None,
-            has_reservation,
-            freed_at_start_bytes,
-        };
+        let slot = Slot { stream: Some(stream), awaits_client: true, idle_since: None, freed_at_start_bytes };
         let slot = Arc::new(Mutex::new(slot));
-        registry.streams.push(Arc::downgrade(&slot) as Weak<dyn Watched>);
+        registry.streams.push((Arc::downgrade(&slot) as Weak<dyn Watched>, holdings));
         let mut revoked = Some(revoked);
         stream::poll_fn(move |cx| {
             let mut slot = lock(&slot);
@@ -113,30 +148,23 @@ impl Stalls {
         registry.index_bytes = registry.index_bytes.max(index_bytes);
     }
 
-    /// Revokes stalled streams, and returns them for the caller to drop, which can be slow. `is_contended`
-    /// indicates that reads are waiting for a reservation.
-    pub(crate) fn survey(
-        &self,
-        now: Time,
-        index_bytes: u64,
-        limit_bytes: u64,
-        is_contended: bool,
-    ) -> Vec<Garbage> {
+    /// Revokes stalled streams, and returns them for the caller to drop, which can be slow.
+    pub(crate) fn survey(&self, now: Time, index_bytes: u64, room: Room) -> Vec<Garbage> {
         let mut registry = lock(&self.0);
         let before_bytes = registry.freed_bytes;
         registry.freed_bytes +=
             std::mem::replace(&mut registry.index_bytes, index_bytes).saturating_sub(index_bytes);
         let freed_bytes = registry.freed_bytes;
-        let is_too_old = |(since, bytes): Moment, has_reservation: bool| {
-            now.ms_since(since) >= STALL_MS
-                && (freed_bytes - bytes > limit_bytes || has_reservation && is_contended)
-        };
-        let mut revoked = Vec::new();
-        registry.streams.retain(|stream| {
-            stream
-                .upgrade()
-                .map(|stream| revoked.extend(stream.survey((now, before_bytes), &is_too_old)))
-                .is_some()
+        registry.streams.retain(|(stream, _)| stream.strong_count() > 0);
+        let (excess_run, mut revoked) = (registry.excess_buffers(room.buffered_bytes_max), Vec::new());
+        registry.streams.retain(|(stream, held)| {
+            let is_needed = held.has_reservation && room.is_contended
+                || held.buffered_bytes > 0 && Some(held.newest_run) <= excess_run;
+            let is_too_old = |(since, bytes): Moment| {
+                now.ms_since(since) >= STALL_MS && (is_needed || freed_bytes - bytes > room.spare_bytes)
+            };
+            let garbage = stream.upgrade().and_then(|stream| stream.survey((now, before_bytes), &is_too_old));
+            garbage.map(|garbage| revoked.push(garbage)).is_none()
         });
         probe!("stalled_stream_revoked", !revoked.is_empty());
         revoked
@@ -154,19 +182,40 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
+    fn room(is_contended: bool) -> Room {
+        Room { spare_bytes: 100, buffered_bytes_max: 100, is_contended }
+    }
+
+    #[test]
+    fn streams_with_oldest_write_buffers_are_revoked_above_limit() {
+        let stalls = Stalls::default();
+        let open = |(newest_run, buffered_bytes)| {
+            let holdings = Holdings { has_reservation: false, newest_run, buffered_bytes };
+            stalls.watch(stream::repeat("item").boxed(), Items::Pieces, holdings, || "revoked")
+        };
+        let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 0, room(false)).len();
+        let mut streams = Vec::from([(0, 0), (1, 10), (1, 40), (2, 60), (2, 60), (3, 500)].map(open));
+        assert_eq!([survey(0), survey(60)], [0, 0]);
+        streams.push(open((2, 61)));
+        assert_eq!([survey(61), survey(70)], [2, 0]);
+        let is_revoked =
+            streams.iter_mut().map(|stream| stream.next().now_or_never() == Some(Some("revoked")));
+        assert_eq!(Vec::from_iter(is_revoked), [false, true, true, false, false, false, false]);
+    }
+
     #[test]
     fn only_stream_stalled_during_large_compaction_is_revoked() {
         let _probe = detcd_engine::simulation::require_probe("stalled_stream_revoked");
         let stalls = Stalls::default();
         let open = |stream: BoxStream<'static, &'static str>| {
-            stalls.watch(stream, Items::Messages, false, || "revoked")
+            stalls.watch(stream, Items::Messages, Holdings::default(), || "revoked")
         };
         let [mut stalled, mut reading] = [(); 2].map(|()| open(stream::repeat("item").boxed()));
         let mut quiet = open(stream::pending().boxed());
         assert_eq!(quiet.next().now_or_never(), None);
         let mut survey = |seconds: u64, index_bytes| {
             assert_eq!(reading.next().now_or_never(), Some(Some("item")));
-            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100, true).len()
+            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, room(true)).len()
         };
         assert_eq!([survey(0, 500), survey(60, 900), survey(61, 800)], [0; 3], "too little was freed");
         assert_eq!(survey(62, 799), 1);
@@ -180,9 +229,10 @@ mod tests {
     #[test]
     fn message_is_revoked_if_client_stalls_after_compaction() {
         let stalls = Stalls::default();
-        let open = |items| stalls.watch(stream::repeat("item").boxed(), items, false, || "revoked");
+        let open =
+            |items| stalls.watch(stream::repeat("item").boxed(), items, Holdings::default(), || "revoked");
         let survey = |seconds: u64, index_bytes| {
-            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100, false).len()
+            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, room(false)).len()
         };
         let next =
             |stream: &mut BoxStream<'static, &'static str>| stream.next().now_or_never().flatten().unwrap();
@@ -197,8 +247,9 @@ mod tests {
     #[test]
     fn index_peak_between_surveys_counts_as_freed() {
         let stalls = Stalls::default();
-        let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Pieces, false, || "revoked");
-        let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 500, 100, false).len();
+        let _stalled =
+            stalls.watch(stream::repeat("item").boxed(), Items::Pieces, Holdings::default(), || "revoked");
+        let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 500, room(false)).len();
         assert_eq!([survey(0), survey(5)], [0, 0]);
         stalls.note_peak(601);
         assert_eq!(survey(6), 1);
@@ -207,9 +258,14 @@ mod tests {
     #[test]
     fn stalled_stream_keeps_reservation_until_contended() {
         let stalls = Stalls::default();
-        let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Messages, true, || "revoked");
+        let _stalled = stalls.watch(
+            stream::repeat("item").boxed(),
+            Items::Messages,
+            Holdings { has_reservation: true, ..Holdings::default() },
+            || "revoked",
+        );
         let survey = |seconds: u64, is_contended| {
-            stalls.survey(Time::from_ms(seconds * 1000), 0, 100, is_contended).len()
+            stalls.survey(Time::from_ms(seconds * 1000), 0, room(is_contended)).len()
         };
         assert_eq!([survey(0, true), survey(4, true), survey(60, false), survey(61, true)], [0, 0, 0, 1]);
     }
