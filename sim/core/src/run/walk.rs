@@ -8,6 +8,7 @@
 mod access;
 mod alarms;
 mod faults;
+mod lag;
 mod leases;
 mod members;
 mod recipes;
@@ -102,6 +103,12 @@ impl Walk {
             let place = self.any_member();
             self.audit(place).await?;
         }
+        self.compare_at_bounds().await?;
+        for _ in 0..2 {
+            self.use_lagging_member().await?;
+        }
+        let place = self.any_member();
+        self.audit(place).await?;
         // The model does not cover the remaining steps, so they run last.
         self.observe_election().await?;
         self.use_ended_leadership().await?;
@@ -109,7 +116,10 @@ impl Walk {
         self.remove_members().await?;
         self.request_removal_of_needed_member().await?;
         self.close_crowded_watch_stream().await?;
-        if self.tokens.is_some() { self.change_permissions().await } else { Ok(()) }
+        if self.tokens.is_some() {
+            self.change_permissions().await?;
+        }
+        self.request_promotion_of_absent_learner().await
     }
 
     async fn send_some_requests(&mut self) -> Result<(), String> {

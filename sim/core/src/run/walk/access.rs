@@ -8,8 +8,9 @@ use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{
-    Access, AuthChange, AuthRequest, LeaseGrantRequest, LeaseId, LeaseTimeToLiveRequest, Permission,
-    PutLease, PutRequest, RangeRequest, Request, Txn, TxnOp,
+    Access, AuthChange, AuthRequest, Compare, CompareOperand, CompareResult, DeleteRangeRequest,
+    LeaseGrantRequest, LeaseId, LeaseTimeToLiveRequest, Permission, PutLease, PutRequest, RangeRequest,
+    Request, Txn, TxnOp,
 };
 use detcd_proptests::reference;
 use detcd_proptests::reference::auth::{Auth, Change, World};
@@ -93,14 +94,30 @@ impl Walk {
         };
         let may_use_lease =
             |is_write| leased.into_iter().all(|key| may(is_write, reference::KeyRange::one(key)));
-        let range = RangeRequest::of(KeyRange::parse(key.clone(), range_end.clone()));
-        let untaken = vec![TxnOp::Put(put(&key, Bytes::new()))];
-        let txn = Txn { compares: Vec::new(), success: Vec::new(), failure: untaken };
+        let (range, prev_kv) =
+            (KeyRange::parse(key.clone(), range_end.clone()), self.stream.happens(500_000));
+        let (one, all) =
+            (reference::KeyRange::one(key.clone()), reference::KeyRange::new(key.clone(), range_end));
+        let may_change =
+            |keys: &reference::KeyRange| may(true, keys.clone()) && (!prev_kv || may(false, keys.clone()));
+        let is_nested = self.stream.happens(300_000);
+        let untaken = |op| {
+            let of = |op| Txn { compares: Vec::new(), success: Vec::new(), failure: vec![op] };
+            Request::Txn(if is_nested { of(TxnOp::Txn(of(op))) } else { of(op) })
+        };
+        let (result, operand) = (CompareResult::Equal, CompareOperand::Version(1));
+        let compares = vec![Compare { range: range.clone(), result, operand }];
         let member = self.run.cluster.handle(place).expect("it is present");
         let member = member.on_behalf_of(Proof::Certificate(user.into()));
         for (request, is_permitted) in [
-            (Request::Range(range), may(false, reference::KeyRange::new(key.clone(), range_end))),
-            (Request::Txn(txn), may(true, reference::KeyRange::one(key))),
+            (Request::Range(RangeRequest::of(range.clone())), may(false, all.clone())),
+            (untaken(TxnOp::Range(RangeRequest::of(range.clone()))), may(false, all.clone())),
+            (
+                Request::Txn(Txn { compares, success: Vec::new(), failure: Vec::new() }),
+                may(false, all.clone()),
+            ),
+            (untaken(TxnOp::Put(PutRequest { prev_kv, ..put(&key, Bytes::new()) })), may_change(&one)),
+            (untaken(TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv })), may_change(&all)),
             (
                 Request::LeaseTimeToLive(LeaseTimeToLiveRequest { id: LEASE, keys: true }),
                 may_use_lease(false),

@@ -121,7 +121,7 @@ impl Walk {
         self.run.cluster.leader().expect("the cluster is ready").0
     }
 
-    fn any_follower(&mut self) -> usize {
+    pub(super) fn any_follower(&mut self) -> usize {
         let leader = self.leader();
         self.stream.pick(&Vec::from_iter(self.present.iter().copied().filter(|place| *place != leader)))
     }

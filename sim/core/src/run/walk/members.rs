@@ -36,6 +36,18 @@ impl Walk {
         require_equal(change, result.map(drop), Err(error))
     }
 
+    /// Adds a learner that never starts. It must not become a voter.
+    pub(super) async fn request_promotion_of_absent_learner(&mut self) -> Result<(), String> {
+        sleep(CONNECTED_FOR + self.run.swarm.knobs.election_timeout()).await;
+        let (place, peer_urls) = (self.any_member(), vec!["http://absent:2380".to_owned()]);
+        let add = MembershipChange::Add { id: UNKNOWN, peer_urls, is_learner: true };
+        self.send_valid(place, Request::Membership(add)).await?;
+        self.wait_until_ready().await?;
+        let (place, promote) = (self.any_member(), MembershipChange::Promote(UNKNOWN));
+        let result = self.send(place, Request::Membership(promote.clone())).await;
+        require_equal(promote, result.map(drop), Err(RequestError::LearnerNotReady))
+    }
+
     /// Stops as many followers as the cluster survives. No running member may then be removed.
     pub(super) async fn request_removal_of_needed_member(&mut self) -> Result<(), String> {
         let (size, leader, cluster) = (self.present.len(), self.leader(), self.run.cluster.clone());

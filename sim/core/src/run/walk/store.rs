@@ -6,9 +6,11 @@ use crate::check::real_time::is_linearizable;
 use crate::workload::client::put;
 use crate::workload::keys::everything;
 use crate::workload::{ranges, txns};
+use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{
-    Alarm, AlarmKind, CompactRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutLease, PutRequest,
-    PutValue, RangeRequest, Reply, Request, RequestError, Response,
+    Alarm, AlarmKind, CompactRequest, Compare, CompareOperand, CompareResult, DeleteRangeRequest,
+    LeaseGrantRequest, LeaseId, PutLease, PutRequest, PutValue, RangeRequest, Reply, Request, RequestError,
+    Response, Txn, TxnOp,
 };
 use detcd_engine::txn;
 use detcd_proptests::reference::quota::NoSpace;
@@ -89,6 +91,40 @@ impl Walk {
         for revision in [0, compacted, compacted - 1] {
             let range = RangeRequest { revision, ..RangeRequest::of(everything()) };
             self.apply_at(place, Request::Range(range)).await?;
+        }
+        Ok(())
+    }
+
+    /// Compares each field of some keys with operands at and next to its value, which random operands rarely
+    /// are.
+    pub(super) async fn compare_at_bounds(&mut self) -> Result<(), String> {
+        use CompareResult::{Equal, Greater, Less, NotEqual};
+        for kv in self.model.store.now(&reference::KeyRange::all()).into_iter().take(3) {
+            for _ in 0..8 {
+                let offset = self.stream.pick(&[-1, 0, 1]);
+                let operand = match self.stream.index(8) {
+                    0 => CompareOperand::Version(kv.version + offset),
+                    1 => CompareOperand::Create(kv.create_revision + offset),
+                    2 => CompareOperand::Mod(kv.mod_revision + offset),
+                    3 => CompareOperand::Lease(kv.lease + offset),
+                    _ => {
+                        let mut value = kv.value.to_vec();
+                        let length = value.len().saturating_add_signed(self.stream.pick(&[-1, 0, 1]));
+                        value.resize(length, 0);
+                        if let Some(last) = value.last_mut() {
+                            *last = last.wrapping_add_signed(self.stream.pick(&[-1, 0, 0, 1]));
+                        }
+                        CompareOperand::Value(value.into())
+                    }
+                };
+                let (range, result) =
+                    (KeyRange::One(kv.key.clone()), self.stream.pick(&[Equal, Greater, Less, NotEqual]));
+                let (compares, success) = (
+                    vec![Compare { range, result, operand }],
+                    vec![TxnOp::Range(RangeRequest::of(everything()))],
+                );
+                self.apply(Request::Txn(Txn { compares, success, failure: Vec::new() })).await?;
+            }
         }
         Ok(())
     }
