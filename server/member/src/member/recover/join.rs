@@ -111,6 +111,11 @@ impl Recovery<'_> {
         let own = self.host.registered_urls(clusters[0]).await;
         clusters.iter().find_map(|cluster| Some((*cluster, member_at(cluster, &own)?))).ok_or_else(|| {
             let urls = sorted_texts(&self.target.advertised_urls).join(",");
+            if clusters.iter().any(|cluster| member_at(cluster, &sorted_texts(&self.target.advertised_urls)).is_some()) {
+                return format!(
+                    "--initial-cluster does not list this member at {urls}, its --initial-advertise-peer-urls; correct it"
+                );
+            }
             let [name, urls] = [&self.target.engine.name, &urls].map(|text| shell_word(text.as_bytes()));
             format!(
                 "the cluster has no member at {urls}; first run `detcd ctl member add {name} --peer-urls {urls}`, or \
