@@ -280,14 +280,16 @@ impl Background {
         });
     }
 
-    /// I36: stops the member if this process is found to be a duplicate. Does not wait for disk space,
+    /// I36: stops the member if a second process proves it a duplicate or outdated. Does not wait for disk space,
     /// because the member must stop voting.
     pub(crate) fn exit_if_duplicate(&mut self, identity: Arc<Identity>) {
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {
-            identity.found_duplicate().await;
-            if let Err(error) = Marker::Defect(Defect::Duplicate).create(&*disk, &member_dir).await {
+            let defect = identity.defect().await;
+            if let Err(error) = Marker::Defect(defect).create(&*disk, &member_dir).await {
                 tracing::error!(%error, "failed to mark this data directory as a copy; do not start it again");
+            } else if defect == Defect::LostEntries {
+                return Err(crate::failure::Outdated.in_dir(&member_dir).into());
             }
             Err(crate::failure::duplicate(&member_dir).into())
         });

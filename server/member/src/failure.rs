@@ -48,16 +48,29 @@ impl MemberError {
     #[doc(hidden)]
     pub fn planned_restart(&self) -> Option<String> {
         let MemberError::Disk(error) = self else { return None };
-        error.cause.get_ref()?.downcast_ref::<NoRoomForIndex>().map(ToString::to_string)
+        let cause = error.cause.get_ref()?;
+        (cause.is::<NoRoomForIndex>() || cause.is::<Outdated>()).then(|| cause.to_string())
     }
 }
 
 /// I36: the error for a copied data directory that ran at the same time as its original.
 pub(crate) fn duplicate(dir: &Path) -> DiskError {
     let cause = "it is a copy, and has run while its original did, at the member's registered peer URLs; it may have writes \
-                 that the original lacks, so keep it until the cluster is healthy. To make this host the member, stop the original, run \
-                 `detcd ctl member update` with this host's peer URLs, and then `detcd recover join --force` here (see docs/disaster-recovery.md#volumes-and-disk-images)";
+                 that the original lacks, so keep it until the cluster is healthy. To make this host the member, stop the original, give \
+                 this host's peer URLs to `detcd ctl member update`, --initial-advertise-peer-urls and --initial-cluster, and run \
+                 `detcd recover join --force` here (see docs/disaster-recovery.md#volumes-and-disk-images)";
     DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(cause) }
+}
+
+/// I36: the error for a directory whose copy has taken the member's place in the meantime.
+#[derive(Debug, thiserror::Error)]
+#[error("a copy of this data directory has run as the member, and has entries that this one lacks")]
+pub(crate) struct Outdated;
+
+impl Outdated {
+    pub(crate) fn in_dir(self, dir: &Path) -> DiskError {
+        DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(self) }
+    }
 }
 
 /// I34: the error for a leader whose history is not known to continue this member's. The repair happens at

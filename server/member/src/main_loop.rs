@@ -227,6 +227,7 @@ impl MainLoop {
                     (self.engine.status().term, state.applied(), state.store().revision());
                 _ = answer.send(Inspection { term, applied, revision, state_hash: state.hash() });
             }
+            Query::Indexes(answer) => _ = answer.send((state.applied().0, self.engine.status().last_index)),
             Query::Measurements(answer) => _ = answer.send((self.engine.measurements(), queues)),
             Query::LaggingWatchers { limit, answer } => _ = answer.send(self.engine.lagging_watchers(limit)),
             Query::AdmitSnapshot { announcement, answer } => {

@@ -15,6 +15,8 @@ pub(crate) enum Query {
     State(oneshot::Sender<StateView>),
     /// The log position and the hash of the replicated state.
     Inspection(oneshot::Sender<Inspection>),
+    /// The indexes of the last applied entry and of the last entry in the log.
+    Indexes(oneshot::Sender<(u64, u64)>),
     /// The values for `/metrics`.
     Measurements(oneshot::Sender<(Measurements, QueueLengths)>),
     /// At most `limit` of the watchers that are behind.

@@ -313,6 +313,34 @@ async fn clone_cannot_form_quorum_with_minority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn old_host_of_moved_member_does_not_vote_without_its_entries() {
+    let mut cluster = three(&[]).await;
+    let mut moved = cluster.newcomer("moved", &[]);
+    let [first, lagging, old] = &mut cluster.members[..] else { unreachable!() };
+    old.kill();
+    copy(&old.data_dir, &moved.data_dir);
+    moved.start();
+    write(&moved, "other").await;
+    lagging.kill();
+    fill(&moved).await;
+    first.kill();
+    old.start();
+    assert!(!moved.ended().await.success() && moved.log().contains("it is a copy"));
+    old.has_logged("has entries that this one lacks").await;
+    lagging.start();
+    let written = timeout(Duration::from_secs(5), lagging.kv().put(put("other", ""))).await;
+    assert!(!written.is_ok_and(|response| response.is_ok()));
+    first.start();
+    write(first, "other").await;
+    if old.has_ended() {
+        old.start();
+    }
+    write(old, "other").await;
+    assert_eq!(alarms(first).await, 0);
+    assert_eq!(keys(old).await, KEYS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn member_restored_from_different_file_never_serves() {
     let mut cluster = three(&[]).await;
     write(&cluster.members[0], "other").await;

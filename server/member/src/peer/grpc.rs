@@ -168,6 +168,8 @@ struct Peers {
     others: BTreeMap<MemberId, Outgoing>,
     /// The send queues to non-members. Their tasks exit on their own.
     non_members: BTreeMap<MemberId, mpsc::Sender<PeerMessage>>,
+    /// `Prober::watch_own_urls`, while this is one of several members. A copy of a single member is a new cluster.
+    own_urls_watch: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
@@ -297,6 +299,11 @@ impl Transport for GrpcTransport {
             };
             peers.others.insert(member.id, outgoing);
         }
+        if peers.others.is_empty() || members.iter().all(|member| member.id != inbox.me) {
+            peers.own_urls_watch.take().inspect(JoinHandle::abort);
+        } else if peers.own_urls_watch.is_none() {
+            peers.own_urls_watch = Some(self.spawn(self.prober(inbox.me, &inbox).watch_own_urls()));
+        }
         // Dropping a removed member's queue ends its stream, but only after the queued messages are sent.
         // They may include the notice of its removal.
         drop(before);
@@ -378,9 +385,8 @@ impl Transport for GrpcTransport {
     }
 
     fn detach(&self) {
-        for (_, peer) in take(&mut *self.peers()).others {
-            peer.task.abort();
-        }
+        let Peers { others, own_urls_watch, .. } = take(&mut *self.peers());
+        others.into_values().map(|peer| peer.task).chain(own_urls_watch).for_each(|task| task.abort());
     }
 }
 

@@ -1,5 +1,5 @@
 //! Pings between members. A ping proves that a connection reaches the expected member, and measures the
-//! round-trip time. It involves neither the main loop nor the disk.
+//! round-trip time. A ping between two members involves neither the main loop nor the disk.
 
 use super::link::cause;
 use super::{Dial, FRAME_BYTES_MAX, PeerService};
@@ -9,6 +9,7 @@ use crate::peer::pb::probe_client::ProbeClient;
 use crate::peer::pb::probe_server::Probe;
 use crate::peer::pb::{PingRequest, PingResponse};
 use crate::peer::race::first_success;
+use crate::query::{Query, ask};
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{ClusterId, MemberId};
 use std::io::{self, ErrorKind};
@@ -51,6 +52,13 @@ impl Probe for PeerService {
         } else if inbox.messages.is_closed() {
             return Err(Status::unavailable("the member is stopping"));
         } else {
+            if let Some(progress) = request.progress.filter(|progress| inbox.identity.is_own(*progress))
+                && ask(&inbox.queries, Query::Indexes)
+                    .await
+                    .is_ok_and(|(_, last)| last < progress.applied_index)
+            {
+                inbox.identity.note_outdated();
+            }
             let (process, sighting) = (Some(inbox.identity.process), inbox.addresses.pinged_by(from));
             return Ok(Response::new(PingResponse {
                 padding: request.padding,
@@ -130,13 +138,31 @@ impl Prober {
                     // member.
                     if let Some(seen) = sighting
                         && seen.answered_ping > *earlier_pings.get_or_insert(seen.sent_pings)
+                        && seen
+                            .process
+                            .is_some_and(|process| self.inbox.identity.shares_identity_with(process))
                     {
+                        // Tell the other process how far this one has got, if it can be reached.
+                        drop(self.ping_own_urls().await);
                         self.inbox.identity.yields_to(seen.process);
                     }
                 }
                 Err(error) => return error,
             }
             clock.sleep_until(next_multiple(clock.now(), PING_INTERVAL_MS)).await;
+        }
+    }
+
+    /// I36: pings this member's own URLs until this process responds there. If the member has moved, its old
+    /// host can boot while no peer is running to notice that.
+    pub(super) async fn watch_own_urls(self) {
+        let PeerInbox { identity, clock, .. } = &self.inbox;
+        loop {
+            let process = self.ping_own_urls().await.ok().and_then(|response| response.process);
+            if process == Some(identity.process) || identity.yields_to(process) {
+                return;
+            }
+            clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;
         }
     }
 
@@ -179,11 +205,11 @@ impl Prober {
         let (inbox, timeout) = (&self.inbox, self.dialer.response_timeout());
         let own = Prober { peer: inbox.me, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) };
         let (own, urls) = (&own, inbox.addresses.own());
-        let ask = |url: String| async move { own.ping(&own.dialer.open(&url).await?, &[], timeout).await };
+        let ping = |url: String| async move { own.ping(&own.dialer.open(&url).await?, &[], timeout).await };
         let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         tokio::select! {
             biased;
-            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => response,
+            response = first_success(&*inbox.clock, urls.into_iter().map(ping).collect()) => response,
             () = inbox.clock.sleep_until(deadline) => Err(vec![ErrorKind::TimedOut.into()]),
         }
     }
@@ -196,7 +222,10 @@ impl Prober {
     ) -> io::Result<PingResponse> {
         let inbox = &self.inbox;
         let number = inbox.addresses.count_ping(self.peer);
+        let indexes =
+            if self.peer == inbox.me { ask(&inbox.queries, Query::Indexes).await.ok() } else { None };
         let request = PingRequest {
+            progress: indexes.map(|(applied, _)| inbox.identity.progress(applied)),
             cluster: inbox.cluster.0,
             from: inbox.me.0,
             to: self.peer.0,

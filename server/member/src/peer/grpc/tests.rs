@@ -272,7 +272,8 @@ async fn ping_from_peer_ends_backoff() {
         tokio::task::yield_now().await;
     }
     assert!(attempts.is_empty(), "the second backoff never ends by this clock");
-    let ping = PingRequest { cluster: inbox.cluster.0, from: 2, to: 1, padding: "padding".into() };
+    let ping =
+        PingRequest { cluster: inbox.cluster.0, from: 2, to: 1, padding: "padding".into(), progress: None };
     let response = PeerService::new(inbox).ping(Request::new(ping)).await.expect("it is for this member");
     assert_eq!(response.into_inner().padding, "padding");
     assert!(in_time(attempts.recv()).await.is_some());

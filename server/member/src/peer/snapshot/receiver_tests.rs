@@ -44,6 +44,7 @@ async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics)
         match query {
             Query::State(_)
             | Query::Inspection(_)
+            | Query::Indexes(_)
             | Query::Measurements(_)
             | Query::LaggingWatchers { .. } => unreachable!(),
             Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
@@ -148,6 +149,7 @@ impl Receiving {
                 match query {
                     Query::State(_)
                     | Query::Inspection(_)
+                    | Query::Indexes(_)
                     | Query::Measurements(_)
                     | Query::LaggingWatchers { .. } => unreachable!(),
                     Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
