@@ -46,6 +46,8 @@ pub(super) struct Forgetting {
     proven: BTreeSet<MemberId>,
     /// The newest entry that each member has acknowledged in that entry's term. It may have been committed.
     promised: BTreeMap<MemberId, LogEnd>,
+    /// A lower bound on the newest committed entry that each member has acknowledged, in any term.
+    holds_committed: BTreeMap<MemberId, LogEnd>,
     /// The last log position in each vote request, by candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
     /// The last log position in each member's latest vote or pre-vote request. Cleared when the member
@@ -111,8 +113,11 @@ impl Raft {
     /// Returns the last log position that a member can campaign with. It can be below the member's commit
     /// index, because a leader may commit entries that never reach its own disk.
     pub(crate) fn electable_log(&self, member: MemberId) -> LogEnd {
-        let offered = self.with(|inner| inner.forgetting.offered.get(&member).copied());
-        offered.into_iter().fold(self.promised_log(member), LogEnd::min)
+        let [offered, committed] = self.with(|inner| {
+            [&inner.forgetting.offered, &inner.forgetting.holds_committed]
+                .map(|logs| logs.get(&member).copied())
+        });
+        offered.into_iter().fold(self.promised_log(member).max(committed.unwrap_or_default()), LogEnd::min)
     }
 
     fn promised_log(&self, member: MemberId) -> LogEnd {
@@ -250,6 +255,14 @@ impl Inner {
         };
         if matches!(raft.kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
             all.offered.insert(from, (raft.log_term, raft.index));
+        }
+        if raft.kind == RaftMessageKind::AppendResponse
+            && !raft.reject
+            && let index = raft.index.min(raft.commit)
+            && let Some(((_, term), _)) = self.entries.range((index, 0)..=(index, raft.term)).next()
+        {
+            let held = all.holds_committed.entry(from).or_default();
+            *held = (*term, index).max(*held);
         }
         let is_broken = match raft.kind {
             _ if raft.reject => false,
