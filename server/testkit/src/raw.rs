@@ -68,10 +68,16 @@ impl End {
 
 /// Connects to a `http://host:port`.
 pub async fn connect_to(url: &str) -> Connection {
+    connect_with_window(url, 1 << 20).await
+}
+
+/// Like `connect_to`, with this flow-control window for each response.
+#[doc(hidden)]
+pub async fn connect_with_window(url: &str, window_bytes: u32) -> Connection {
     let socket = TcpStream::connect(url.strip_prefix("http://").unwrap()).await.unwrap();
     socket.set_nodelay(true).unwrap();
     let (requests, connection) = h2::client::Builder::new()
-        .initial_window_size(1 << 20)
+        .initial_window_size(window_bytes)
         .initial_connection_window_size(1 << 24)
         // The answers to a burst are small messages too.
         .data_frame_budget(usize::MAX)
@@ -198,7 +204,9 @@ impl Call {
         Ok(())
     }
 
-    async fn more(&mut self) -> Result<bool, h2::Error> {
+    /// Reads one frame. Returns `false` at the end of the response.
+    #[doc(hidden)]
+    pub async fn more(&mut self) -> Result<bool, h2::Error> {
         self.wait_for_head().await?;
         let body = self.body.as_mut().unwrap();
         match timeout(PATIENCE, body.data()).await.expect("more of the answer in time") {

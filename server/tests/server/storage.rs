@@ -8,10 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detcd::pb;
 use detcd::wire::KeyValue;
-use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put};
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put, raw};
 use futures_util::{SinkExt, StreamExt, stream};
 use std::fs;
 use std::process::Output;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
@@ -231,6 +233,47 @@ async fn stalled_watcher_does_not_pin_compacted_keys() {
         .await;
     member.has_logged("ending responses that their clients do not read").await;
     stalled.message().await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_ranges_release_write_buffers_and_slow_readers_continue() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let (member, large) = (&cluster.members[0], vec![7; 1_000_000]);
+    for number in 0..4 {
+        member.kv().put(put(format!("k{number}"), large.clone())).await.unwrap();
+    }
+    let open = async |connection: &mut raw::Connection, method| {
+        // A view holds a write buffer only if that is not empty.
+        member.kv().put(put("other", vec![7; 500_000])).await.unwrap();
+        let mut call = connection.begin(raw::head(method)).await;
+        call.send.send_data(raw::framed(&local_range("k")), true).unwrap();
+        call.wait_for_head().await.unwrap();
+        call
+    };
+    let is_done = Arc::new(AtomicBool::new(false));
+    let mut readers = Vec::new();
+    for method in [raw::RANGE, "/etcdserverpb.KV/RangeStream"] {
+        let mut connection = raw::connect_with_window(&member.client_url, 65_535).await;
+        let (mut call, is_done) = (open(&mut connection, method).await, Arc::clone(&is_done));
+        readers.push(tokio::spawn(async move {
+            // At this pace, one value takes longer than a stall may.
+            while !is_done.load(Ordering::Relaxed) && call.more().await.unwrap() {
+                tokio::time::sleep(std::time::Duration::from_millis(150)).await;
+            }
+            (call.end().await.unwrap(), connection)
+        }));
+    }
+    let (mut connection, mut stalled) = (raw::Connection::to(member).await, Vec::new());
+    for _ in 0..120 {
+        stalled.push(open(&mut connection, raw::RANGE).await);
+    }
+    member.has_logged("ending responses that their clients do not read").await;
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    is_done.store(true, Ordering::Relaxed);
+    for reader in readers {
+        let (end, _) = reader.await.unwrap();
+        assert!(end.code() == Some(0) && end.data.len() > 4 * large.len(), "{}", end.text());
+    }
 }
 
 #[tokio::test]

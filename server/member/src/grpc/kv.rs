@@ -56,7 +56,8 @@ impl Service {
         let metadata = self.read_metadata(metadata, request.serializable)?;
         let range = kv::range_stream_request(request)?;
         let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
-        let (member, holdings, open) = (self.member.clone(), source.holdings(), source.open_stream());
+        let source = source.for_messages();
+        let (member, holdings, open) = (self.member.clone(), source.stream_holdings(), source.open_stream());
         let chunks = stream::try_unfold(chunks, move |chunks| {
             let _counted_until_dropped = &open;
             next_chunk(member.clone(), source.clone(), chunks)

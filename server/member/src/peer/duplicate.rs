@@ -3,7 +3,7 @@
 //! Both would vote, and a partitioned member could lead with the vote of one while the other serves the real
 //! leader. The process that responds at the registered peer URLs is the member. Any other one exits, and its
 //! directory cannot be started again. If it had taken the member's place, it first proves how far it got, so
-//! that the member does not vote with a log that lacks those entries (I28).
+//! that the member does not vote with a log that lacks those entries.
 //!
 //! No clock is involved. A process is a duplicate if another process with its identity responds to a ping
 //! that it or a peer sent during its lifetime.

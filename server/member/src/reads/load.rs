@@ -9,7 +9,7 @@ use super::size::is_small;
 use crate::disk::DiskError;
 use crate::memory::{Reservation, Use};
 use crate::storage::value_store::{
-    Caching, Holdings, OpenStream, Unreadable, ValueStore, Verdict, window_len_within,
+    Activity, Caching, Holdings, OpenStream, Unreadable, ValueStore, Verdict, window_len_within,
 };
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
@@ -94,15 +94,28 @@ pub(crate) struct Source {
     is_after_write: bool,
     /// The reservation for records that were found before being sent.
     reservation: Option<Held>,
+    /// Set for a stream of several messages.
+    pub(super) activity: Option<Activity>,
 }
 
 impl Source {
     pub(crate) fn new(store: &Arc<ValueStore>, values: &Values) -> Source {
-        Source { store: Arc::clone(store), values: values.clone(), is_after_write: false, reservation: None }
+        Source {
+            store: Arc::clone(store),
+            values: values.clone(),
+            is_after_write: false,
+            reservation: None,
+            activity: None,
+        }
     }
 
     pub(crate) fn after_write(self, is_after_write: bool) -> Source {
         Source { is_after_write, ..self }
+    }
+
+    /// For a stream whose messages each get a clone.
+    pub(crate) fn for_messages(self) -> Source {
+        Source { activity: Some(Activity::default()), ..self }
     }
 
     /// Returns `item` with all its values.
@@ -177,7 +190,13 @@ impl Source {
             has_reservation: self.reservation.is_some(),
             newest_run: self.values.run_numbers().max().unwrap_or(0),
             buffered_bytes: self.values.buffered_bytes(),
+            activity: None,
         }
+    }
+
+    /// Like `holdings`, for the stream of messages rather than for one of them.
+    pub(crate) fn stream_holdings(&self) -> Holdings {
+        Holdings { activity: self.activity.clone(), ..self.holdings() }
     }
 
     async fn take(&self, purpose: Use, size_bytes: u64) -> Option<Reservation> {

@@ -7,6 +7,7 @@ use detcd_engine::key_range::KeyRange;
 use detcd_engine::mvcc::{Store, View};
 use detcd_engine::random::Random;
 use detcd_engine::request::{LeaseId, RangeRequest};
+use futures_util::TryStreamExt;
 use prost::Message;
 
 const HEADER: Option<pb::ResponseHeader> =
@@ -123,4 +124,17 @@ fn merged_chunks_and_joined_pieces_match_range_response() {
         }
     }
     assert!(chunks_max > 5, "no answer took more than {chunks_max} chunks");
+}
+
+#[tokio::test]
+async fn large_value_is_sent_in_short_pieces() {
+    let mut store = Store::new();
+    let mut write = store.write();
+    write.put(&key(0), &vec![b'v'; 1_000_000], LeaseId(0));
+    write.finish();
+    let found = store.view().range(&RangeRequest::of(KeyRange::One(key(0)))).unwrap();
+    let pieces = RangeAnswer::of_found(HEADER, found.clone()).into_pieces();
+    let pieces: Vec<Bytes> = pieces.try_collect().await.unwrap();
+    assert!(pieces.iter().all(|piece| piece.len() <= 2 * RangeAnswer::PIECE_BYTES));
+    assert!(pieces.concat() == range_response(HEADER, found).encode_to_vec());
 }

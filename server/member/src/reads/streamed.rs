@@ -18,8 +18,7 @@ use super::size::{SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX, small_bytes_max};
 use super::sliced::Sliced;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::Items;
-use crate::storage::value_store::OpenStream;
+use crate::storage::value_store::{Activity, Items, OpenStream};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::{Listing, Scan};
 use detcd_engine::request::{RangeResponse, Response, TxnResponse};
@@ -29,6 +28,9 @@ use futures_util::stream::{self, BoxStream};
 use prost::Message;
 use tokio::task::yield_now;
 use tonic::Status;
+
+/// A client shows that it is reading by asking for the next piece, so no piece is larger.
+const UNSPLIT_BYTES_MAX: usize = 2 * StreamedResponse::PIECE_BYTES;
 
 /// A response of type `M` that is ready for a transport, either whole or streamed.
 #[doc(hidden)]
@@ -72,6 +74,8 @@ pub struct StreamedResponse {
     /// The reservation for all records if they are loaded, and otherwise for a large value in the last chunk.
     held: Option<Held>,
     sliced: Option<Box<Sliced>>,
+    /// That of the stream that this message belongs to.
+    activity: Option<Activity>,
 }
 
 impl StreamedResponse {
@@ -81,7 +85,7 @@ impl StreamedResponse {
     pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
 
     fn new(layout: Layout) -> StreamedResponse {
-        StreamedResponse { layout, encoded_bytes: 0, source: None, held: None, sliced: None }
+        StreamedResponse { layout, encoded_bytes: 0, source: None, held: None, sliced: None, activity: None }
     }
 
     /// A Range response whose keys have been found.
@@ -179,6 +183,7 @@ impl StreamedResponse {
     /// Loads a small response now, while a failure can still be reported as a status. A large one is loaded
     /// by `into_pieces`.
     pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), ReadError> {
+        self.activity.clone_from(&source.activity);
         if self.layout.length <= small_bytes_max() && self.fields().all(|field| field.records.are_all_found())
         {
             let is_counted = self.layout.length > UNCOUNTED_BYTES_MAX;
@@ -235,14 +240,22 @@ impl StreamedResponse {
     /// is empty if no scanned key matched. The stream ends after an error.
     #[doc(hidden)]
     pub fn into_pieces(self) -> BoxStream<'static, Result<Bytes, Status>> {
-        let next = async |mut response: StreamedResponse| {
-            Ok(response.load_piece().await?.map(|piece| (piece, response)))
-        };
-        match self.source.as_deref().map(|(source, _)| (source.store(), source.holdings())) {
-            Some((store, holdings)) => {
-                revocable(&store, stream::try_unfold(self, next).boxed(), Items::Pieces, holdings)
+        let watched = self.source.as_deref().map(|(source, _)| (source.store(), source.holdings()));
+        let next = async |(mut response, mut unsent): (StreamedResponse, Bytes)| {
+            response.activity.iter().for_each(Activity::note);
+            if unsent.is_empty() {
+                let Some(piece) = response.load_piece().await? else { return Ok(None) };
+                unsent = piece;
             }
-            None => stream::try_unfold(self, next).boxed(),
+            let is_large = unsent.len() > UNSPLIT_BYTES_MAX;
+            let piece =
+                if is_large { unsent.split_to(Self::PIECE_BYTES) } else { std::mem::take(&mut unsent) };
+            Ok(Some((piece, (response, unsent))))
+        };
+        let pieces = stream::try_unfold((self, Bytes::new()), next).boxed();
+        match watched {
+            Some((store, holdings)) => revocable(&store, pieces, Items::Pieces, holdings),
+            None => pieces,
         }
     }
 
@@ -316,7 +329,10 @@ impl StreamedResponse {
             return false;
         }
         let start = piece.len();
-        let (end, mut may_scan) = (start + self.piece_bytes(), true);
+        // Only `into_pieces` reports activity, so a large message of a stream leaves all its records to that.
+        let is_head_only =
+            self.activity.is_some() && self.encoded_bytes == 0 && self.layout.length > UNSPLIT_BYTES_MAX;
+        let (end, mut may_scan) = (start + if is_head_only { 1 } else { self.piece_bytes() }, true);
         let window_bytes = self.source.as_deref().map_or(usize::MAX, |(source, _)| source.window_bytes());
         while piece.len() < end
             && let Some(part) = self.layout.parts.front_mut()

@@ -37,7 +37,7 @@ use registry::Registry;
 use reserve::Reserve;
 use resume::Resumable;
 use stalls::Stalls;
-pub(crate) use stalls::{Holdings, Items, Room};
+pub(crate) use stalls::{Activity, Holdings, Items, Room};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

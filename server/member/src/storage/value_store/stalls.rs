@@ -15,6 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
@@ -48,14 +49,30 @@ pub(crate) enum Items {
     Pieces,
 }
 
-/// What a stream keeps in memory besides its versions.
-#[derive(Clone, Copy, Debug, Default)]
+/// What a stream keeps in memory besides its versions, and what shows that it is in use.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Holdings {
     pub(crate) has_reservation: bool,
     /// The newest index run of its view. Each flush writes one, so this identifies the write buffers.
     pub(crate) newest_run: u64,
     /// The size of those buffers.
     pub(crate) buffered_bytes: u64,
+    /// For a stream whose messages are themselves sent in pieces.
+    pub(crate) activity: Option<Activity>,
+}
+
+/// Shows that a client is reading a message, although it does not yet ask for the next one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity(Arc<AtomicBool>);
+
+impl Activity {
+    pub(crate) fn note(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
 }
 
 /// The memory that stalled streams may keep.
@@ -100,13 +117,14 @@ struct Slot<T> {
 
 trait Watched: Send + Sync {
     /// Takes the stream if it is idle and `is_too_old(since)` returns `true`.
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage>;
+    fn survey(&self, now: Moment, is_active: bool, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage>;
 }
 
 impl<T: 'static> Watched for Mutex<Slot<T>> {
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage> {
+    fn survey(&self, now: Moment, is_active: bool, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage> {
         // If the slot is locked, the stream is being polled and so is not stalled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
+        slot.idle_since.take_if(|_| is_active);
         let (idle_since, freed_bytes) = *slot.idle_since.get_or_insert(now);
         let since = (idle_since, slot.freed_at_start_bytes.unwrap_or(freed_bytes));
         slot.stream.take_if(|_| is_too_old(since)).map(|stream| Box::new(stream) as Garbage)
@@ -163,7 +181,9 @@ impl Stalls {
             let is_too_old = |(since, bytes): Moment| {
                 now.ms_since(since) >= STALL_MS && (is_needed || freed_bytes - bytes > room.spare_bytes)
             };
-            let garbage = stream.upgrade().and_then(|stream| stream.survey((now, before_bytes), &is_too_old));
+            let is_active = held.activity.as_ref().is_some_and(Activity::take);
+            let garbage =
+                stream.upgrade().and_then(|it| it.survey((now, before_bytes), is_active, &is_too_old));
             garbage.map(|garbage| revoked.push(garbage)).is_none()
         });
         probe!("stalled_stream_revoked", !revoked.is_empty());
@@ -190,7 +210,7 @@ mod tests {
     fn streams_with_oldest_write_buffers_are_revoked_above_limit() {
         let stalls = Stalls::default();
         let open = |(newest_run, buffered_bytes)| {
-            let holdings = Holdings { has_reservation: false, newest_run, buffered_bytes };
+            let holdings = Holdings { newest_run, buffered_bytes, ..Holdings::default() };
             stalls.watch(stream::repeat("item").boxed(), Items::Pieces, holdings, || "revoked")
         };
         let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 0, room(false)).len();
@@ -201,6 +221,20 @@ mod tests {
         let is_revoked =
             streams.iter_mut().map(|stream| stream.next().now_or_never() == Some(Some("revoked")));
         assert_eq!(Vec::from_iter(is_revoked), [false, true, true, false, false, false, false]);
+    }
+
+    #[test]
+    fn stream_is_kept_while_its_message_is_being_read() {
+        let (stalls, activity) = (Stalls::default(), Activity::default());
+        let holdings =
+            Holdings { has_reservation: true, activity: Some(activity.clone()), ..Holdings::default() };
+        let _stream = stalls.watch(stream::repeat("item").boxed(), Items::Messages, holdings, || "revoked");
+        let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 0, room(true)).len();
+        for seconds in [0, 10, 20] {
+            activity.note();
+            assert_eq!(survey(seconds), 0);
+        }
+        assert_eq!([survey(24), survey(25)], [0, 1]);
     }
 
     #[test]
