@@ -54,6 +54,8 @@ pub(super) struct Messages {
     claim: Option<Box<Claim>>,
     /// The claim's message has arrived whole.
     has_arrived: bool,
+    /// Nothing has arrived since a check of the claim at which the client had its whole window.
+    is_silent: bool,
     /// What has left `copied` while the claim is queued or has yielded.
     spilled: Option<Box<Spilled>>,
     /// What may still be handed over in the present turn.
@@ -76,6 +78,7 @@ impl Messages {
             counted: Held::default(),
             claim: None,
             has_arrived: false,
+            is_silent: false,
             spilled: None,
             turn_left_bytes: TURN_BYTES,
         }
@@ -169,6 +172,7 @@ impl Messages {
 
     fn take_in(&mut self, data: Bytes) {
         self.unreleased_bytes += data.len();
+        self.is_silent = false;
         // A request that comes in one piece is read at once, and needs no copy. Those of a stream may lie for long.
         if (self.rules.is_unary || self.rules.is_peer_log) && self.held_bytes() == 0 {
             self.piece = data;
@@ -250,8 +254,9 @@ impl Messages {
             if claim.has_yielded() && !had_yielded {
                 // This frees the capacity for the rest.
                 self.copied = BytesMut::from(&self.copied[..]);
-                self.count();
             }
+            self.is_silent = had_yielded && self.unreleased_bytes == 0;
+            self.count();
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -394,6 +399,9 @@ impl Messages {
                 (Some(Some(_)), false) => Stage::Receiving,
             },
             is_spilling: self.is_spilling(),
+            is_silent: self.is_silent
+                && !self.has_arrived
+                && self.claim.as_ref().is_some_and(|claim| claim.has_yielded()),
         };
         self.unread.update(std::mem::replace(&mut self.counted, held), held);
     }

@@ -23,6 +23,8 @@ struct Counter {
     stages: [AtomicUsize; 5],
     /// The calls that are moving their data to disk.
     spilling: AtomicUsize,
+    /// The calls at `Stage::Queued` that are `Held::is_silent`.
+    silent: AtomicUsize,
     /// For all clients together, the connections that have a call at `Stage::Queued`.
     crowded_connections: AtomicUsize,
     shared: Option<Unread>,
@@ -53,6 +55,8 @@ pub(super) struct Held {
     pub(super) bytes: usize,
     pub(super) stage: Stage,
     pub(super) is_spilling: bool,
+    /// It has yielded its reservation, and its client does not use the window that it has.
+    pub(super) is_silent: bool,
 }
 
 impl Held {
@@ -160,16 +164,17 @@ impl Unread {
     }
 
     /// The stream window that this connection should have. Each waiting request holds one, so connections share what may wait in
-    /// memory, and each divides its share among its requests.
+    /// memory, and each divides its share among its requests. Silent ones would only slow the others, so they count once they go on.
     pub(super) fn next_window_bytes(&self, current_bytes: u32, is_wide: bool) -> u32 {
         let Some(memory) = &self.0.memory else { return STREAM_WINDOW_BYTES };
         let wanted_bytes = if is_wide { WIDE_WINDOW_BYTES } else { IDLE_WINDOW_BYTES };
-        if self.calls(Stage::Queued) == 0 {
+        let calls = self.calls(Stage::Queued).saturating_sub(self.0.silent.load(Ordering::Relaxed));
+        if calls == 0 {
             return wanted_bytes;
         }
         let connections =
             self.0.shared.as_ref().map_or(1, |all| all.0.crowded_connections.load(Ordering::Relaxed));
-        let share_bytes = memory.unspilled_bytes_max() / (connections * self.calls(Stage::Queued)).max(1);
+        let share_bytes = memory.unspilled_bytes_max() / (connections * calls).max(1);
         let share_bytes = 1_u32 << share_bytes.clamp(1, 1 << 30).ilog2();
         // It grows late, so that it does not change with every request.
         current_bytes.clamp(share_bytes / 2, share_bytes).clamp(CROWDED_WINDOW_BYTES, wanted_bytes)
@@ -200,9 +205,13 @@ impl Unread {
         if let Some(memory) = self.0.memory.as_ref().filter(|_| opened_bytes(old) != opened_bytes(new)) {
             memory.note_text(opened_bytes(old), opened_bytes(new));
         }
-        if old.is_spilling != new.is_spilling {
-            let change = usize::from(new.is_spilling).wrapping_sub(old.is_spilling.into());
-            self.0.spilling.fetch_add(change, Ordering::Relaxed);
+        for (calls, was, is) in [
+            (&self.0.spilling, old.is_spilling, new.is_spilling),
+            (&self.0.silent, old.is_silent, new.is_silent),
+        ] {
+            if was != is {
+                calls.fetch_add(usize::from(is).wrapping_sub(was.into()), Ordering::Relaxed);
+            }
         }
         self.0.bytes.fetch_add(new.own_bytes().wrapping_sub(old.own_bytes()), Ordering::Relaxed);
         match (&self.0.shared, &self.0.memory) {
@@ -271,6 +280,18 @@ mod tests {
         }
         (1..5000).for_each(|_| bulk.update(queued, unread(0)));
         assert_eq!(bulk.next_window_bytes(window_bytes, false), IDLE_WINDOW_BYTES);
+    }
+
+    #[test]
+    fn silent_requests_shrink_no_window_until_they_go_on() {
+        let connection = Unread::within(RequestMemory::new(256 << 20), None).share(usize::MAX);
+        let queued = Held { stage: Stage::Queued, ..unread(3000) };
+        let silent = Held { is_silent: true, ..queued };
+        (0..1024).for_each(|_| connection.update(unread(0), silent));
+        connection.update(unread(0), queued);
+        assert_eq!(connection.next_window_bytes(CROWDED_WINDOW_BYTES, true), WIDE_WINDOW_BYTES);
+        (1..1024).for_each(|_| connection.update(silent, queued));
+        assert_eq!(connection.next_window_bytes(WIDE_WINDOW_BYTES, true), 16 * 1024);
     }
 
     #[test]
