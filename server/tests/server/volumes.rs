@@ -372,37 +372,3 @@ async fn removed_member_waits_for_peers_to_rejoin() {
     is_whole(&cluster, KEYS).await;
     assert_eq!(replaced(&cluster.members[1]).len(), 1);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn copy_written_over_its_directory_starts() {
-    let mut cluster = Cluster::alone(&[]).await;
-    let member = &mut cluster.members[0];
-    let stop = async |member: &mut Process| {
-        member.ask_to_stop();
-        assert!(member.ended().await.success());
-    };
-    let write_over = |from: &Path, to: &Path| copy(&from.join("."), to);
-    fill(member).await;
-    stop(member).await;
-    let (older, newer) = (volume(member), member.data_dir.with_extension("newer"));
-    copy(&member.data_dir, &older);
-    member.start();
-    write(member, "k-later").await;
-    stop(member).await;
-    copy(&member.data_dir, &newer);
-    // A backup is restored, and then a second pass of a copy brings it up to date.
-    for (source, count) in [(&older, KEYS), (&newer, KEYS + 1)] {
-        write_over(source, &member.data_dir);
-        for _ in 0..2 {
-            member.start();
-            write(member, "other").await;
-            assert_eq!(crate::histories::keys(member).await, count);
-            stop(member).await;
-        }
-        let names =
-            fs::read_dir(member.data_dir.join("member")).unwrap().map(|entry| entry.unwrap().file_name());
-        assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("stopped-")).count(), 1);
-        fs::remove_dir_all(&member.data_dir).unwrap();
-        copy(&older, &member.data_dir);
-    }
-}

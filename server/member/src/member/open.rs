@@ -89,7 +89,6 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     wal.remove_skipped().await?;
-    wal.remove_later_stops().await?;
     rename_damaged(&files, damaged, name).await?;
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
     // A power loss can undo recent removals, so repeat them.

@@ -207,7 +207,6 @@ async fn open_segments(
         skipped: Vec::new(),
         marked: 1,
         stopped: markers.stopped,
-        has_later_stops: markers.has_later_stops,
         path,
         file,
         length,
