@@ -32,6 +32,7 @@ mod moved_clock;
 mod mute;
 mod odd_flags;
 mod on_call;
+mod overwritten;
 mod ports;
 mod proxies;
 mod real_programs;

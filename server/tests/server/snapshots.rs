@@ -56,6 +56,8 @@ async fn member_behind_retained_log_receives_snapshot() {
     cluster.members[leader].kv().put(put("after", "it came back")).await.unwrap();
     let followed = cluster.agreed().await;
     assert!(followed.revision == caught_up.revision + 1, "{followed:?} after {caught_up:?}");
+    let is_pending = |name: &String| name.starts_with('0') && name.ends_with(".tmp");
+    assert!(!snapshots(&cluster, late).iter().any(is_pending), "the WAL records the snapshot");
     cluster.members[late].kill();
     cluster.members[leader].kv().put(put("again", "it left")).await.unwrap();
     cluster.members[late].start();

@@ -156,6 +156,7 @@ impl LogTask {
                 // I18: rename before writing any record of this round, because the `Installed` record is in
                 // this round or a later one.
                 LogJob::NameSnapshot(TakenSnapshot { file, name, receiver }) => {
+                    file.mark_pending(name).await?;
                     self.named = Some(file.name(name).await?);
                     // The requester may have stopped waiting.
                     drop(receiver.send(InstallOutcome::Installed));
@@ -188,10 +189,11 @@ impl LogTask {
     /// receives many snapshots without writing its own would fill its disk.
     async fn remove_replaced(&mut self, appended: &[Vec<LogRecord>]) -> Result<(), DiskError> {
         let is_installed = |record: &LogRecord| matches!(record, LogRecord::Installed { .. });
-        match self.named.take_if(|_| appended.iter().flatten().any(is_installed)) {
-            Some(named) => named.keep_two().await.map(drop),
-            None => Ok(()),
+        if let Some(named) = self.named.take_if(|_| appended.iter().flatten().any(is_installed)) {
+            named.unmark_pending().await?;
+            named.keep_two().await?;
         }
+        Ok(())
     }
 
     /// Removes obsolete segments. Gigabytes can become obsolete at once, so this yields to queued jobs after

@@ -65,6 +65,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     data_dir.pin().await?;
     let wal_config = wal_config(opening.wal_segment_bytes, data_dir.wal(), &meta);
     let snap = data_dir.snap();
+    let pending = snapshot_file::list_pending(&**disk, &snap).await?;
     snapshot_file::sync_names(&**disk, &snap).await?;
     let store = ValueStore::open(disk, &snap, opening.limits).await?;
     // Delete the files left by an interrupted conversion or transfer, because a retry may need the space.
@@ -88,9 +89,10 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let pause_ms = if defect == Some(Defect::NeedsState) { REFETCH_INTERVAL_MS } else { 0 };
     let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
-    wal.remove_skipped().await?;
     rename_damaged(&files, damaged, name).await?;
-    snapshot_file::remove_newer(&**disk, &snap, name).await?;
+    remove_unrecorded(&files, (&data_dir, &meta), name, &pending).await?;
+    wal.remove_skipped().await?;
+    wal.remove_later_stops().await?;
     // A power loss can undo recent removals, so repeat them.
     let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
@@ -142,6 +144,30 @@ async fn rename_damaged(
         snapshot_file::set_aside(&**files.disk, files.snap, damaged).await?;
     }
     Ok(())
+}
+
+/// Removes the snapshots that are newer than the loaded one. I34: unless they are all pending, the WAL has
+/// lost writes that they contain, so the files are copied first.
+async fn remove_unrecorded(
+    files: &Refetch<'_>,
+    (data_dir, meta): (&DataDir, &Meta),
+    loaded: SnapshotName,
+    pending: &[SnapshotName],
+) -> Result<(), DiskError> {
+    let disk = &**files.disk;
+    let mut names = snapshot_file::list(disk, files.snap).await?;
+    names.retain(|name| *name > loaded);
+    let Some(newest) = names.last() else { return Ok(()) };
+    if names.iter().any(|name| !pending.contains(name)) {
+        let file = newest.path(files.snap);
+        tracing::warn!(
+            file = %file.display(),
+            "copying this member's files, because a snapshot is newer than the WAL"
+        );
+        let remedy = "delete the snapshots that are newer than the WAL, which loses their writes";
+        set_aside(files, &OldFiles::list(disk, &data_dir.member()).await?, meta.boot, remedy).await?;
+    }
+    snapshot_file::remove_newer(disk, files.snap, loaded).await
 }
 
 /// Reads the member's files, repairing them if necessary. Also returns whether the member must stay isolated
@@ -355,7 +381,10 @@ async fn repair(
             }
         };
         if !replacement.is_continuation {
-            set_aside(files, &old_files, meta.boot).await?;
+            tracing::warn!(
+                "copying this member's files, because their history cannot be compared with the cluster's"
+            );
+            set_aside(files, &old_files, meta.boot, "run `detcd recover join --force`").await?;
         }
         let has_state = replacement.state.is_some();
         if has_state {
@@ -371,16 +400,16 @@ async fn repair(
     }
 }
 
-/// I34: copies the old files before they are replaced.
-async fn set_aside(files: &Refetch<'_>, old_files: &OldFiles, boot: u32) -> Result<(), DiskError> {
+/// I34: copies the old files before they are replaced. `remedy` is the way to start without a copy.
+async fn set_aside(
+    files: &Refetch<'_>,
+    old_files: &OldFiles,
+    boot: u32,
+    remedy: &str,
+) -> Result<(), DiskError> {
     probe!("files_of_unknown_history_copied");
-    tracing::warn!(
-        "copying this member's files, because their history cannot be compared with the cluster's"
-    );
     let copy = old_files.copy(&**files.disk, boot).await.inspect_err(|_| {
-        tracing::error!(
-            "the files are not replaced without a copy; free some space, or run `detcd recover join --force`"
-        );
+        tracing::error!("the files are not replaced without a copy; free some space, or {remedy}");
     })?;
     tracing::warn!(copy = %copy.display(), "copied this member's files; delete the copy once the cluster is healthy");
     Ok(())

@@ -1,5 +1,5 @@
-//! I34: copies a member's files before a repair replaces them, unless the repair is known to preserve their
-//! history.
+//! I34: copies a member's files before a repair or a start removes them, unless their history is known to be
+//! preserved.
 //!
 //! The files are copied instead of moved, so that a member that is interrupted still has them and repeats the
 //! repair.

@@ -3,7 +3,8 @@
 //! that names files of `value_store`, or in directory format 1 the whole state.
 //!
 //! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records
-//! its installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`).
+//! its installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`). Such a
+//! snapshot may hold the only copy of acknowledged writes, unless it is marked as pending (`mark_pending`).
 //!
 //! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup
 //! falls back to the older one and renames the corrupt file (`set_aside`).
@@ -44,6 +45,10 @@ impl SnapshotName {
     /// Returns the path of the snapshot file in `dir`.
     pub fn path(self, dir: &Path) -> PathBuf {
         dir.join(format!("{:016x}-{:016x}.snap", self.index, self.term))
+    }
+
+    fn pending_path(self, dir: &Path) -> PathBuf {
+        self.path(dir).with_extension("snap.tmp")
     }
 
     fn parse(name: &str) -> Option<SnapshotName> {
@@ -176,7 +181,17 @@ impl SnapshotTmp {
         let path = name.path(&dir);
         disk.rename(&tmp, &path).await.context("rename into place", &path)?;
         disk.sync_dir(&dir).await.context("sync", &dir)?;
-        Ok(Named { disk, dir, index: name.index })
+        Ok(Named { disk, dir, name })
+    }
+
+    /// Records that this is a leader's snapshot, on which nothing depends until the WAL has its installation.
+    /// The marker may be lost or omitted, which only makes a start after a crash copy the member's files.
+    pub(crate) async fn mark_pending(&self, name: SnapshotName) -> Result<(), DiskError> {
+        let marker = name.pending_path(&self.dir);
+        match self.disk.create(&marker).await.context("create", &marker) {
+            Err(error) if error.is_no_room() => Ok(()),
+            created => created.map(drop),
+        }
     }
 
     /// Abandons the snapshot and removes its temporary file.
@@ -190,13 +205,19 @@ impl SnapshotTmp {
 pub struct Named {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    index: u64,
+    name: SnapshotName,
 }
 
 impl Named {
     /// Removes the snapshots that this one has made obsolete. See the free function `keep_two`.
     pub async fn keep_two(&self) -> Result<u64, DiskError> {
-        keep_two(&*self.disk, &self.dir, self.index).await
+        keep_two(&*self.disk, &self.dir, self.name.index).await
+    }
+
+    /// Call once the WAL records the installation.
+    pub(crate) async fn unmark_pending(&self) -> Result<(), DiskError> {
+        let marker = self.name.pending_path(&self.dir);
+        self.disk.remove(&marker).await.context("remove", &marker)
     }
 }
 
@@ -223,6 +244,12 @@ pub async fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotName>, Disk
     Ok(found)
 }
 
+/// The snapshots that are marked as pending. `sync_names` removes the markers.
+pub(crate) async fn list_pending(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotName>, DiskError> {
+    let names = disk.list(dir).await.context("list", dir)?;
+    Ok(names.iter().filter_map(|name| SnapshotName::parse(name.strip_suffix(".tmp")?)).collect())
+}
+
 /// Removes temporary files left by a crash, and syncs the directory.
 ///
 /// A snapshot may have been renamed by an operation whose sync failed. If a power loss undid that rename
@@ -241,7 +268,7 @@ pub async fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
 
 /// Durably removes the snapshots newer than `than`, which the WAL does not record.
 ///
-/// Such a snapshot was either received just before the process exited or copied in externally. If it were
+/// Such a snapshot was received just before the process exited, or the WAL is from an older copy. If it were
 /// kept, the log could later reach its index, and the next start would mistake it for this member's own.
 pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Result<(), DiskError> {
     let mut newer = list(disk, dir).await?;

@@ -1,6 +1,7 @@
 //! Snapshots of nobody that a member believes, on its peer port: nothing of them is stored, nor adopted by a start.
 
 use crate::disk::{files, real_disk};
+use crate::recover::replaced;
 use detcd::disk::snapshot_file;
 use detcd::pb;
 use detcd::peer::pb::peer_client::PeerClient;
@@ -126,22 +127,29 @@ async fn snapshot_from_unknown_sender_is_rejected() {
     assert_eq!(snapshots(member), before);
 }
 
-/// Earlier releases could leave such a file: it has its final name, and its index is beyond the end of the
-/// WAL.
+/// A crash after a transfer leaves a pending snapshot. Any other may hold writes that the WAL has lost.
 #[tokio::test]
-async fn snapshot_not_recorded_in_wal_is_removed_at_startup() {
+async fn snapshot_not_recorded_in_wal_is_set_aside_unless_pending() {
     let mut cluster = Cluster::of(1, &["--snapshot-count=20"]);
     let (meta, bytes) = of_an_earlier_cluster(&mut cluster).await;
     let member = &mut cluster.members[0];
     member.kv().put(put("honest", "value")).await.unwrap();
     let before = snapshots(member);
-    member.kill();
     let name = format!("{:016x}-{:016x}.snap", meta.index, meta.term);
-    std::fs::write(member.data_dir.join("member/snap").join(&name), &bytes).unwrap();
-    member.start();
-    member.ready().await;
-    assert_eq!(value_of(member, "honest").await.as_deref(), Some("value"));
-    assert_eq!(snapshots(member), before);
+    let file = member.data_dir.join("member/snap").join(&name);
+    for (is_pending, copies) in [(true, 0), (false, 1)] {
+        member.kill();
+        std::fs::write(&file, &bytes).unwrap();
+        if is_pending {
+            std::fs::write(file.with_extension("snap.tmp"), "").unwrap();
+        }
+        member.start();
+        member.ready().await;
+        assert_eq!(value_of(member, "honest").await.as_deref(), Some("value"));
+        assert_eq!(snapshots(member), before);
+        let kept = replaced(member).into_iter().map(|dir| std::fs::read(dir.join("member/snap").join(&name)));
+        assert!(kept.map(Result::unwrap).eq(vec![bytes.clone(); copies]), "pending: {is_pending}");
+    }
     let log = member.log();
     let is_said = |line: &str| {
         line.contains("removing a snapshot that is not recorded in the WAL") && line.contains(&name)

@@ -5,7 +5,9 @@
 //!   would look like a shorter log. The marker becomes durable after its segment, and before any record in it
 //!   is acknowledged.
 //! - `member/stopped-N-OFFSET`: corruption that includes the closing record would look like a torn write. The
-//!   marker records how much of segment N was durable at the last clean stop.
+//!   marker records how much of segment N was durable at the last clean stop. Each stop renames it.
+//!   There are several only if one copy of the directory was written over another. The WAL may then be that
+//!   of either copy, so the earliest marker counts.
 
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
@@ -35,16 +37,25 @@ pub(crate) struct Markers {
     pub(super) segment: u64,
     /// The segment number and offset of the log's end at the last clean stop.
     pub(super) stopped: Option<(u64, u64)>,
+    /// Whether there are markers of later stops too.
+    pub(super) has_later_stops: bool,
+}
+
+fn number(digits: &str) -> Option<u64> {
+    u64::from_str_radix(digits, 16).ok()
+}
+
+/// The positions that the stop markers among these file names record.
+fn stops(names: &[String]) -> impl Iterator<Item = (u64, u64)> {
+    let pairs = names.iter().filter_map(|name| name.strip_prefix(STOPPED_PREFIX)?.split_once('-'));
+    pairs.filter_map(|(segment, offset)| number(segment).zip(number(offset)))
 }
 
 impl Markers {
     pub(crate) async fn read(disk: &dyn Disk, config: &WalConfig) -> Result<Markers, DiskError> {
         let names = disk.list(dir(config)).await.context("list", dir(config))?;
-        let after = |prefix| names.iter().filter_map(move |name| name.strip_prefix(prefix));
-        let number = |digits| u64::from_str_radix(digits, 16).ok();
-        let pairs = after(STOPPED_PREFIX).filter_map(|pair| pair.split_once('-'));
-        let stopped = pairs.filter_map(|(segment, offset)| number(segment).zip(number(offset))).max();
-        Ok(Markers { segment: after(PREFIX).filter_map(number).fold(1, u64::max), stopped })
+        let segment = names.iter().filter_map(|name| number(name.strip_prefix(PREFIX)?)).fold(1, u64::max);
+        Ok(Markers { segment, stopped: stops(&names).min(), has_later_stops: stops(&names).count() > 1 })
     }
 
     /// The highest segment number that any marker names.
@@ -81,6 +92,24 @@ pub(crate) async fn missing_end(
 }
 
 impl Wal {
+    /// Removes all stop markers but the earliest, which would otherwise weaken the marker of the next stop.
+    pub(crate) async fn remove_later_stops(&mut self) -> Result<(), DiskError> {
+        if !std::mem::take(&mut self.has_later_stops) {
+            return Ok(());
+        }
+        let (disk, config) = (&*self.disk, &self.config);
+        tracing::warn!(
+            dir = %dir(config).display(),
+            "one copy of the data directory was written over another; continuing from the one that the WAL belongs to"
+        );
+        let names = disk.list(dir(config)).await.context("list", dir(config))?;
+        for later in stops(&names).filter(|stop| Some(*stop) > self.stopped) {
+            let marker = stopped_path(config, later);
+            disk.remove(&marker).await.context("remove", &marker)?;
+        }
+        disk.sync_dir(dir(config)).await.context("sync", dir(config))
+    }
+
     /// Records the end of a log whose closing record is durable. The offset excludes that record, because it
     /// holds no data.
     ///

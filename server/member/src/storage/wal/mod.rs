@@ -81,6 +81,7 @@ pub struct Wal {
     marked: u64,
     /// The marker of the last clean stop.
     stopped: Option<(u64, u64)>,
+    has_later_stops: bool,
     path: PathBuf,
     file: Arc<dyn File>,
     /// The file length of the newest segment.
@@ -124,6 +125,7 @@ impl Wal {
             skipped: Vec::new(),
             marked: 1,
             stopped: None,
+            has_later_stops: false,
             path,
             file,
             length,

@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
 /// The number of bytes decoded at once, which bounds the size of the reader's buffer.
 pub(super) const DECODED_BYTES: usize = 64 * 1024;
+/// The field that `WalError::Identity` names if a segment does not continue the previous one.
+const PREVIOUS_CHECKSUM: &str = "previous segment checksum";
 
 /// The reason why a WAL cannot be opened. The member must not start, because it may have lost votes or
 /// acknowledged entries.
@@ -60,10 +62,7 @@ impl OpenError {
     /// Whether the checksum chain between two intact segments is broken. Either the end of the first reads as
     /// zeros, or one belongs to another copy of the WAL.
     pub(crate) fn is_broken_chain(&self) -> bool {
-        matches!(
-            self,
-            OpenError::Segment { cause: WalError::Identity { what: "previous segment checksum", .. }, .. }
-        )
+        matches!(self, OpenError::Segment { cause: WalError::Identity { what: PREVIOUS_CHECKSUM, .. }, .. })
     }
 
     /// Whether the error indicates corrupt or lost data, as opposed to an operator error that can be undone.
@@ -82,6 +81,10 @@ impl OpenError {
 fn next_step(cause: &WalError) -> &'static str {
     match cause {
         WalError::Version { .. } => "start the release of detcd that wrote it",
+        WalError::Identity { what: PREVIOUS_CHECKSUM, .. } => {
+            "the segments may be from different copies of the data directory: restore one copy into an empty \
+             directory, or put the original file back"
+        }
         WalError::Identity { .. } => {
             "the segment was renamed or comes from another data directory: put the original file back"
         }
@@ -207,6 +210,7 @@ async fn open_segments(
         skipped: Vec::new(),
         marked: 1,
         stopped: markers.stopped,
+        has_later_stops: markers.has_later_stops,
         path,
         file,
         length,
