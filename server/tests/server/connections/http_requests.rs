@@ -334,7 +334,7 @@ async fn each_watch_response_is_one_http_chunk() {
     const KEYS: usize = 4097;
     let cluster = Cluster::alone(&["--unsafe-no-fsync"]).await;
     let member = &cluster.members[0];
-    crate::storage::put_small_keys(member, 0..KEYS).await.unwrap();
+    crate::storage::limits::put_small_keys(member, 0..KEYS).await.unwrap();
     let mut stream = BufReader::new(TcpStream::connect(address(&member.client_url)).await.unwrap());
     let body = r#"{"create_request":{"key":"AA==","range_end":"AA==","prev_kv":true}}"#;
     let request =

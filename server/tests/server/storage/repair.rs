@@ -1,9 +1,12 @@
 //! Corrupt files: repairs, the damaged state and `detcd util salvage`.
 
+use super::limits::touch;
+use super::responses::watch;
 use super::*;
 use crate::half_broken::grpc_health_becomes;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 
 #[tokio::test]
