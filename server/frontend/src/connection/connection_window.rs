@@ -24,6 +24,17 @@ const ROUND_TRIPS: f64 = 2.0;
 /// can send a piece of that size.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
+/// A slow link is silent too, and more credit would lengthen its queue. A SETTINGS frame tells the two apart, because its
+/// acknowledgement follows all data that is in transit. Any data ends the silence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Silence {
+    None,
+    NeedsProbe,
+    Probed,
+    Confirmed,
+    Credited,
+}
+
 #[derive(Debug)]
 pub(super) struct ConnectionWindow {
     /// It never shrinks. A lower rate may mean that the updates wait behind a large response, and then a smaller window would only
@@ -43,7 +54,7 @@ pub(super) struct ConnectionWindow {
     added_bytes: usize,
     may_grant: bool,
     silence_check: Option<Pin<Box<Sleep>>>,
-    is_silent: bool,
+    silence: Silence,
 }
 
 impl ConnectionWindow {
@@ -59,7 +70,7 @@ impl ConnectionWindow {
             added_bytes: 0,
             may_grant: false,
             silence_check: None,
-            is_silent: false,
+            silence: Silence::None,
         }
     }
 
@@ -72,34 +83,52 @@ impl ConnectionWindow {
     /// A late acknowledgement only makes the window larger than necessary.
     pub(super) fn note_settings_ack(&mut self, now: Instant) {
         self.round_trip.get_or_insert(now - self.opened_at);
+        self.may_grant |= self.advance(Silence::Probed, Silence::Confirmed);
+    }
+
+    /// Call it when h2 has accepted a SETTINGS frame, which it does only once the earlier ones are acknowledged.
+    pub(super) fn note_settings(&mut self) {
+        self.advance(Silence::NeedsProbe, Silence::Probed);
+    }
+
+    fn advance(&mut self, from: Silence, to: Silence) -> bool {
+        let is_due = self.silence == from;
+        if is_due {
+            self.silence = to;
+        }
+        is_due
     }
 
     pub(super) fn note_data(&mut self, size_bytes: usize) {
         self.credit_bytes -= size_bytes as i64;
         self.added_bytes += size_bytes;
-        self.may_grant = true;
+        (self.may_grant, self.silence) = (true, Silence::None);
     }
 
-    /// Call it after each read from the socket. Returns whether `grant` must be called.
+    /// Call it after each read from the socket. Returns whether the caller must make h2 send a SETTINGS frame.
     pub(super) fn poll_silence(&mut self, cx: &mut Context<'_>, is_in_large_message: bool) -> bool {
         let check = self.silence_check.take();
         if !is_in_large_message {
             return false;
         }
-        let (mut check, mut is_due) = (check.unwrap_or_else(|| Box::pin(sleep(SILENCE_MAX))), false);
+        let mut check = check.unwrap_or_else(|| Box::pin(sleep(SILENCE_MAX)));
         while check.as_mut().poll(cx).is_ready() {
             check.as_mut().reset(self.check_silence(Instant::now()));
-            is_due = self.is_silent;
         }
         self.silence_check = Some(check);
-        is_due
+        self.silence == Silence::NeedsProbe
     }
 
     /// Returns the time of the next check.
     fn check_silence(&mut self, now: Instant) -> Instant {
-        self.is_silent = self.measured_at + SILENCE_MAX <= now;
-        self.may_grant |= self.is_silent;
-        (if self.is_silent { now } else { self.measured_at }) + SILENCE_MAX
+        let due_at = self.measured_at + SILENCE_MAX;
+        if now < due_at {
+            return due_at;
+        }
+        if self.added_bytes == 0 {
+            self.advance(Silence::None, Silence::NeedsProbe);
+        }
+        now + SILENCE_MAX
     }
 
     /// Returns the increment of the WINDOW_UPDATE that the caller must send, if one is due.
@@ -110,8 +139,8 @@ impl ConnectionWindow {
         self.recent_bytes =
             self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
         self.size_bytes = self.size_bytes.max(WINDOW_BYTES_MIN + (ROUND_TRIPS * self.recent_bytes) as i64);
-        // The extra credit is given once, so a link that has only paused keeps its short queue afterwards.
-        let extra_bytes = if std::mem::take(&mut self.is_silent) { WIDE_WINDOW_BYTES } else { 0 };
+        let is_waiting = self.advance(Silence::Confirmed, Silence::Credited);
+        let extra_bytes = if is_waiting { WIDE_WINDOW_BYTES } else { 0 };
         let missing_bytes = self.size_bytes + i64::from(extra_bytes) - self.credit_bytes;
         if missing_bytes < self.size_bytes / 4 || self.withheld_bytes == 0 {
             return None;
@@ -196,6 +225,8 @@ mod tests {
                 window.grant(|| now);
             }
             assert!(window.check_silence(now) > now);
+            window.note_settings();
+            window.note_settings_ack(now);
             window.grant(|| now);
             window.credit_bytes
         };
@@ -206,6 +237,26 @@ mod tests {
         assert!(credit_bytes > i64::from(WIDE_WINDOW_BYTES));
         assert_eq!(credit_after(SILENCE_MAX, 0), credit_bytes);
         assert_eq!(credit_after(Duration::ZERO, 100_000), credit_bytes - 100_000);
+    }
+
+    #[test]
+    fn slow_link_gets_no_extra_credit() {
+        let mut now = Instant::now();
+        let mut window = ConnectionWindow::new(now);
+        window.withhold(1 << 30);
+        window.note_settings_ack(now);
+        for _ in 0..10 {
+            now += 2 * SILENCE_MAX;
+            window.check_silence(now);
+            // This one is for an earlier frame.
+            window.note_settings_ack(now);
+            window.grant(|| now);
+            window.note_settings();
+            window.note_data(1000);
+            window.note_settings_ack(now);
+            window.grant(|| now);
+            assert!(window.credit_bytes < 2 * WINDOW_BYTES_MIN, "{window:?}");
+        }
     }
 
     #[test]

@@ -193,13 +193,14 @@ fn adjust_limits(
     let is_wide = window.is_wide(cx, || !unread.is_crowded());
     let size_bytes = unread.next_window_bytes(window.size_bytes(), is_wide);
     let is_in_large_message = window.is_reading_large_message();
-    let (has_new_limit, has_new_credit) = socket.with_filter(|filter| {
+    let (has_new_limit, needs_probe) = socket.with_filter(|filter| {
         (
             filter.call_limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max()),
             filter.window.as_mut().is_some_and(|window| window.poll_silence(cx, is_in_large_message)),
         )
     });
-    if window.resize(connection, size_bytes, has_new_limit) || has_new_credit {
+    if window.resize(connection, size_bytes, has_new_limit || needs_probe) {
+        socket.with_filter(|filter| filter.window.iter_mut().for_each(ConnectionWindow::note_settings));
         cx.waker().wake_by_ref();
     }
 }
