@@ -1,8 +1,9 @@
 //! Replays WAL records to reconstruct the Raft log.
 
+use crate::history::{EpochId, History};
 use crate::ids::MemberId;
 use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The state of the log after its last record. The server tracks it for the next segment's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,6 +133,8 @@ pub struct LogReplay {
     removed: u64,
     /// The terms of the log. The base's term is 0 if that entry existed only in removed segments.
     terms: Terms,
+    /// The ID of each term whose first entry is in the log.
+    epoch_ids: BTreeMap<u64, EpochId>,
     /// The entries after `covered`.
     pub(super) entries: VecDeque<LogEntry>,
     /// The total size of the data in `entries`.
@@ -212,6 +215,7 @@ impl LogReplay {
                 self.entries.clear();
                 self.entries_bytes = 0;
                 self.terms = Terms::after(meta.index, meta.term);
+                self.epoch_ids.clear();
             }
         }
         self.enforce_bound();
@@ -225,6 +229,11 @@ impl LogReplay {
             self.terms = Terms::after(entry.index - 1, 0);
         }
         probe!("replaced_entries_replayed", entry.index <= self.terms.last_index());
+        if self.terms.at(entry.index - 1) != Some(entry.term) {
+            // This entry replaces those of its own term and of later ones.
+            drop(self.epoch_ids.split_off(&entry.term));
+            self.epoch_ids.extend(EpochId::in_entry(&entry).map(|id| (entry.term, id)));
+        }
         self.terms.push(entry.index, entry.term);
         while let Some(replaced) = self.entries.pop_back_if(|last| last.index >= entry.index) {
             self.entries_bytes -= replaced.data.len();
@@ -294,6 +303,17 @@ impl LogReplay {
     /// was installed there. Any other snapshot file was received but never installed, or came from elsewhere.
     pub fn vouches_for(&self, index: u64, term: u64) -> bool {
         self.terms.at(index) == Some(term)
+    }
+
+    /// I17: whether the log has another entry than `history` at that history's last index. Unlike
+    /// `vouches_for`, this tells two leaders of one term apart.
+    #[doc(hidden)]
+    pub fn contradicts(&self, history: &History) -> bool {
+        let index = history.last_index();
+        self.terms.at(index).filter(|term| *term > 0).is_some_and(|term| {
+            let own = History::ending_in((index, term), self.epoch_ids.get(&term).copied());
+            own.compare(history).fork_index().is_some()
+        })
     }
 
     /// Returns the log after `snapshot`, which should be the newest one that passes `vouches_for`.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::history::{EpochId, History};
 use crate::raft::{EntryKind, HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta};
 
 const EXPECTED: ExpectedSegment = ExpectedSegment {
@@ -318,6 +319,29 @@ fn replay_vouches_only_for_logged_or_installed_snapshots() {
     let places: Vec<u64> = (0..30).filter(|index| installed.vouches_for(*index, 2)).collect();
     assert_eq!(places, [9], "the snapshot at 9 replaced the earlier entries");
     assert!(installed.vouches_for(10, 3));
+}
+
+#[test]
+fn replay_contradicts_only_other_terms_and_other_epoch_ids() {
+    let [one, other] = [1, 2].map(|seed| EpochId::derive(seed, 2));
+    let entries = vec![LogEntry { data: one.to_entry(), ..entry(2, 2) }, entry(3, 2)];
+    let mut log = replay(&records()[..2]).unwrap();
+    log.push(LogRecord::Append { hard_state: Some(hard_state(2, 1)), entries }).unwrap();
+    for (position, id, expected) in [
+        ((3, 2), Some(one), false),
+        ((3, 2), None, false),
+        ((3, 2), Some(other), true),
+        ((2, 2), Some(other), true),
+        ((3, 1), None, true),
+        ((4, 2), Some(other), false),
+    ] {
+        assert_eq!(log.contradicts(&History::ending_in(position, id)), expected, "{position:?} {id:?}");
+    }
+    for (record, index) in [(installed(9, 2, 3), 9), (append(None, &[(2, 2)]), 2)] {
+        let mut log = log.clone();
+        log.push(record).unwrap();
+        assert!(!log.contradicts(&History::ending_in((index, 2), Some(other))), "the ID was replaced");
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod bootstrap;
+mod foreign;
 mod initialize;
 #[doc(hidden)]
 pub mod offline;

@@ -1,10 +1,11 @@
 //! One copy of a data directory is written over another, as `tar` and `rsync` do without further options.
 
+use crate::disk::files;
 use crate::histories::keys;
 use crate::on_call::run;
-use crate::recover::{replaced, write};
+use crate::recover::{replaced, wipe, write};
 use crate::volumes::{KEYS, copy, fill};
-use detcd_testkit::{Cluster, Process, detcd};
+use detcd_testkit::{Cluster, Process, detcd, eventually, put};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -77,4 +78,66 @@ async fn newer_copy_starts_with_all_writes() {
     copy(&older, &member.data_dir);
     write_over(member, &newer, KEYS + 1).await;
     assert_eq!(replaced(member), [] as [PathBuf; 0]);
+}
+
+/// Writes a backup with 30 more keys over a directory that has continued from an earlier backup with
+/// `other_count` writes. Both histories then have entries of the same term.
+async fn write_over_fork(member: &mut Process, other_count: usize) {
+    fill(member).await;
+    let common = back_up(member, "common").await;
+    member.start();
+    write(member, "other").await;
+    for key in 0..30 {
+        member.kv().put(put(format!("k-backup{key}"), "")).await.unwrap();
+    }
+    member.kill();
+    let backup = member.data_dir.with_extension("backup");
+    copy(&member.data_dir, &backup);
+    wipe(member);
+    copy(&common, &member.data_dir);
+    member.start();
+    for _ in 0..other_count {
+        write(member, "other").await;
+    }
+    stop(member).await;
+    write_over(member, &backup, KEYS + 30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_of_another_history_is_set_aside_instead_of_continued() {
+    for other_count in [10, 40] {
+        let mut cluster = Cluster::alone(&[]).await;
+        write_over_fork(&mut cluster.members[0], other_count).await;
+        assert_eq!(replaced(&cluster.members[0]).len(), 1, "after {other_count} other writes");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repair_sets_aside_segments_of_another_copy() {
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.start_all();
+    fill(&cluster.members[0]).await;
+    let mut backups = Vec::new();
+    for member in &mut cluster.members {
+        eventually("all keys", async || (keys(member).await == KEYS).then_some(())).await;
+    }
+    for member in &mut cluster.members {
+        backups.push(back_up(member, "older").await);
+    }
+    cluster.start_all();
+    let segments = |dir: &Path| files(&dir.join("member/wal"), ".wal").len();
+    while segments(&cluster.members[2].data_dir) < 2 {
+        let large = async || cluster.members[2].kv().put(put("large", vec![7; 200_000])).await.ok();
+        eventually("a put", large).await;
+    }
+    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.members[..2].iter_mut().for_each(wipe);
+    for (member, backup) in cluster.members.iter_mut().zip(&backups) {
+        copy(&backup.join("."), &member.data_dir);
+        member.start();
+    }
+    let member = &cluster.members[2];
+    member.has_logged("replaced the data files with another member's state").await;
+    assert_eq!(keys(member).await, KEYS);
+    assert_eq!(Vec::from_iter(replaced(member).iter().map(|dir| segments(dir))), [2]);
 }

@@ -4,7 +4,7 @@ use super::initialize::{Opening, lock, wal_config};
 use super::own_history::OwnHistory;
 use super::refetch::{Refetch, RefetchError};
 use super::start_error::StartError;
-use super::{Deps, survivor};
+use super::{Deps, foreign, survivor};
 use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
 use crate::metrics::Metrics;
 use crate::repair::Peers;
@@ -88,9 +88,9 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     evidence.is_isolated = is_isolated;
     let pause_ms = if defect == Some(Defect::NeedsState) { REFETCH_INTERVAL_MS } else { 0 };
     let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
-    let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
+    let ReadFiles { name, damaged, foreign, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     rename_damaged(&files, damaged, name).await?;
-    remove_unrecorded(&files, (&data_dir, &meta), name, &pending).await?;
+    remove_unrecorded(&files, (&data_dir, &meta), name, (&foreign, &pending)).await?;
     wal.remove_skipped().await?;
     wal.remove_later_stops().await?;
     // A power loss can undo recent removals, so repeat them.
@@ -146,28 +146,24 @@ async fn rename_damaged(
     Ok(())
 }
 
-/// Removes the snapshots that are newer than the loaded one. I34: unless they are all pending, the WAL has
-/// lost writes that they contain, so the files are copied first.
+/// Removes the snapshots that are foreign, or newer than the loaded one. I34: unless they are all pending,
+/// they have writes that the WAL lacks, so the files are copied first.
 async fn remove_unrecorded(
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &Meta),
     loaded: SnapshotName,
-    pending: &[SnapshotName],
+    (foreign, pending): (&[SnapshotName], &[SnapshotName]),
 ) -> Result<(), DiskError> {
     let disk = &**files.disk;
     let mut names = snapshot_file::list(disk, files.snap).await?;
-    names.retain(|name| *name > loaded);
-    let Some(newest) = names.last() else { return Ok(()) };
+    names.retain(|name| *name > loaded || foreign.contains(name));
     if names.iter().any(|name| !pending.contains(name)) {
-        let file = newest.path(files.snap);
-        tracing::warn!(
-            file = %file.display(),
-            "copying this member's files, because a snapshot is newer than the WAL"
-        );
-        let remedy = "delete the snapshots that are newer than the WAL, which loses their writes";
+        let paths = Vec::from_iter(names.iter().map(|name| name.path(files.snap)));
+        tracing::warn!(snapshots = ?paths, "copying this member's files, because the WAL lacks writes of these snapshots");
+        let remedy = "delete those snapshots, which loses their writes";
         set_aside(files, &OldFiles::list(disk, &data_dir.member()).await?, meta.boot, remedy).await?;
     }
-    snapshot_file::remove_newer(disk, files.snap, loaded).await
+    snapshot_file::remove_unrecorded(disk, files.snap, &names).await
 }
 
 /// Reads the member's files, repairing them if necessary. Also returns whether the member must stay isolated
@@ -225,6 +221,8 @@ pub(super) struct ReadFiles {
     name: SnapshotName,
     /// Newer snapshots that are corrupt.
     damaged: Vec<SnapshotName>,
+    /// Snapshots of another history than the WAL's.
+    foreign: Vec<SnapshotName>,
     wal: Wal,
     pub(super) recovered: Recovered,
     replayed: Replayed,
@@ -277,6 +275,7 @@ async fn read_once(
         is_converted,
         opened: Opened { wal, replay },
         damaged,
+        foreign,
         mut newest_error,
     } = newest_intact(files, opening, log_bytes_max, on_corruption).await?;
     let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
@@ -308,7 +307,7 @@ async fn read_once(
     let (recovered, replayed) = replay.finish().map_err(rejected)?;
     let has_flushed = recovered.state.values().run_numbers().count() > runs;
     let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
-    Ok(Some(ReadFiles { name, damaged, wal, recovered, replayed, checkpoints_wanted }))
+    Ok(Some(ReadFiles { name, damaged, foreign, wal, recovered, replayed, checkpoints_wanted }))
 }
 
 fn is_corruption(error: &StartError) -> bool {
@@ -338,8 +337,10 @@ async fn repair(
     let old_files = OldFiles::list(&**files.disk, &data_dir.member()).await?;
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
     let mut log = Fragments::new(names.iter().map(|name| (name.index, name.term)).collect());
-    // If the checksum chain is broken, the segments may be from different histories, so ignore all of them.
-    if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
+    // If the checksum chain is broken, the segments may be from different histories. None of them is then
+    // used or compared.
+    let ignores_wal = matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain());
+    if !ignores_wal {
         log = wal::read_fragments(&**files.disk, files.wal, log).await?;
     }
     let own = match own {
@@ -380,7 +381,7 @@ async fn repair(
                 return Ok((read_files(opening, files).await?, false));
             }
         };
-        if !replacement.is_continuation {
+        if ignores_wal || !replacement.is_continuation {
             tracing::warn!(
                 "copying this member's files, because their history cannot be compared with the cluster's"
             );
@@ -443,6 +444,7 @@ struct IntactSnapshot {
     opened: Opened,
     /// Newer snapshots that match the WAL but are corrupt, newest first.
     damaged: Vec<SnapshotName>,
+    foreign: Vec<SnapshotName>,
     newest_error: Option<ReadError>,
 }
 
@@ -464,9 +466,10 @@ async fn newest_intact(
     let newest_file = names.last().map_or(0, |name| name.index);
     wal::missing_end(&**disk, wal_config, markers).await?.map_or(Ok(()), Err)?;
     let mut opened = open_after(newest_file).await?;
+    let foreign = foreign::find(&**disk, snap, &names, &opened.replay).await?;
     // If no snapshot matches the WAL, keep the newest, so that the replay reports the mismatch.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {
-        names.retain(|name| opened.replay.vouches_for(name.index, name.term));
+        names.retain(|name| opened.replay.vouches_for(name.index, name.term) && !foreign.contains(name));
     } else {
         names.drain(..names.len().saturating_sub(1));
     }
@@ -480,7 +483,16 @@ async fn newest_intact(
                     // Reopen the WAL to include the entries after this older snapshot.
                     opened = open_after(name.index).await?;
                 }
-                return Ok(IntactSnapshot { name, meta, state, is_converted, opened, damaged, newest_error });
+                return Ok(IntactSnapshot {
+                    name,
+                    meta,
+                    state,
+                    is_converted,
+                    opened,
+                    damaged,
+                    foreign,
+                    newest_error,
+                });
             }
             Err(damage @ ReadError::Damaged { .. }) => {
                 damaged.push(name);
@@ -489,6 +501,7 @@ async fn newest_intact(
             Err(ReadError::Disk(failure)) => return Err(failure.into()),
         }
     }
-    let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: "the snapshot" };
+    let missing = if foreign.is_empty() { "the snapshot" } else { "a snapshot that matches the WAL" };
+    let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing };
     Err(newest_error.map_or(missing.into(), StartError::Snapshot))
 }

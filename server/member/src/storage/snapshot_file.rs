@@ -3,7 +3,7 @@
 //! that names files of `value_store`, or in directory format 1 the whole state.
 //!
 //! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records
-//! its installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`). Such a
+//! its installation. Startup removes snapshots that the WAL does not record (`remove_unrecorded`). Such a
 //! snapshot may hold the only copy of acknowledged writes, unless it is marked as pending (`mark_pending`).
 //!
 //! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup
@@ -267,18 +267,27 @@ pub async fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
 }
 
 /// Durably removes the snapshots newer than `than`, which the WAL does not record.
-///
-/// Such a snapshot was received just before the process exited, or the WAL is from an older copy. If it were
-/// kept, the log could later reach its index, and the next start would mistake it for this member's own.
 pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Result<(), DiskError> {
     let mut newer = list(disk, dir).await?;
     newer.retain(|name| *name > than);
-    for name in &newer {
+    remove_unrecorded(disk, dir, &newer).await
+}
+
+/// Durably removes snapshots that the WAL does not record.
+///
+/// Such a snapshot was received just before the process exited, or the WAL is from another copy. If it were
+/// kept, a later start could mistake it for this member's own.
+pub(crate) async fn remove_unrecorded(
+    disk: &dyn Disk,
+    dir: &Path,
+    names: &[SnapshotName],
+) -> Result<(), DiskError> {
+    for name in names {
         let path = name.path(dir);
         tracing::warn!(file = %path.display(), "removing a snapshot that is not recorded in the WAL");
         disk.remove(&path).await.context("remove", &path)?;
     }
-    if !newer.is_empty() {
+    if !names.is_empty() {
         probe!("recovered_beside_unrecorded_snapshot");
         disk.sync_dir(dir).await.context("sync", dir)?;
     }

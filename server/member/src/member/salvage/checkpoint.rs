@@ -1,6 +1,7 @@
 //! Chooses the checkpoint and the part of the log from which a salvage continues.
 
 use crate::disk::{Disk, DiskError};
+use crate::member::foreign;
 use crate::member::start_error::StartError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::snapshot_file::{self, ReadError};
@@ -39,7 +40,9 @@ pub(super) async fn newest_readable(
     {
         let (replay, problem, _) = wal::read_intact(&**disk, wal, name.index).await?;
         let mut corrupt_segment = corrupt_segment(&**disk, problem).await?;
-        if !replay.vouches_for(name.index, name.term) && corrupt_segment.is_none() {
+        let is_own = replay.vouches_for(name.index, name.term)
+            && foreign::find(&**disk, snap, &[name], &replay).await?.is_empty();
+        if !is_own && corrupt_segment.is_none() {
             continue;
         }
         let path = name.path(snap);
