@@ -6,7 +6,8 @@ use detcd_member::disk::real::RealDisk;
 use detcd_member::handle::MemberHandle;
 use detcd_member::member::offline;
 use detcd_member::metrics::Metrics;
-use detcd_net::resources::available_memory_bytes;
+use detcd_net::limit_changes;
+use detcd_net::resources::{available_memory_bytes, memory_limit_files};
 use tracing::{info, warn};
 
 /// A large write is in memory about four times at once while it is replicated. The rest is a margin.
@@ -56,6 +57,13 @@ pub(crate) fn follower(member: MemberHandle) -> impl FnMut() {
             info!(budget_bytes, old_bytes, "the available memory has changed; set the memory budget");
             member.set_memory_budget(budget_bytes);
         }
+    }
+}
+
+/// Lowers the budget as soon as a cgroup limit is lowered.
+pub(crate) async fn follow_writes(member: MemberHandle) {
+    if let Err(error) = limit_changes::follow(memory_limit_files(), follower(member)).await {
+        info!(%error, "cannot watch the cgroup's memory limit; checking it once a second");
     }
 }
 

@@ -159,6 +159,9 @@ where
     let mut budget = settings.memory_budget_bytes.is_none().then(|| memory_budget::follower(handle.clone()));
     // Dropping the set ends the task, which would otherwise keep an embedded member's memory.
     let mut following = JoinSet::new();
+    if budget.is_some() {
+        following.spawn(memory_budget::follow_writes(handle.clone()));
+    }
     following.spawn(detcd_net::reload::every_second(move || {
         sides.iter().for_each(|tls| tls.look());
         budget.iter_mut().for_each(|follow| follow());

@@ -8,6 +8,8 @@ pub mod discovery;
 pub mod dns;
 mod encoded_call;
 pub mod fetch;
+#[doc(hidden)]
+pub mod limit_changes;
 pub mod listen;
 pub mod members;
 pub mod peer_urls;

@@ -4,7 +4,7 @@
 
 use rustix::process::{Resource, getrlimit};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use tracing::{info, warn};
 
@@ -87,15 +87,22 @@ impl ConnectionLimits {
     }
 }
 
+/// Files in /proc report no size, so `fs::read_to_string` would read them in many small pieces.
+fn read(path: &str) -> String {
+    let mut text = String::with_capacity(4096);
+    _ = std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text));
+    text
+}
+
+/// The cgroup files that may limit this process's memory.
+#[doc(hidden)]
+pub fn memory_limit_files() -> Vec<PathBuf> {
+    limit_files(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"))
+}
+
 /// The lower of the cgroup's memory limit and the host's memory.
 pub fn available_memory_bytes() -> Option<u64> {
-    // Files in /proc report no size, so `fs::read_to_string` would read them in many small pieces.
-    let read = |path| {
-        let mut text = String::with_capacity(4096);
-        _ = std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text));
-        text
-    };
-    let limit_bytes = memory_limit_bytes(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
+    let limit_bytes = memory_limit_bytes(&memory_limit_files());
     #[cfg(not(target_os = "macos"))]
     let host_bytes = host_memory_bytes(&read("/proc/meminfo"));
     #[cfg(target_os = "macos")]
@@ -113,9 +120,9 @@ fn host_memory_bytes(meminfo: &str) -> Option<u64> {
     total.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The lowest limit of the process's cgroup and its ancestors, in cgroup v2 or v1.
-fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
-    let limits = groups.lines().filter_map(|line| {
+/// The files of the process's cgroup and its ancestors, in cgroup v2 or v1.
+fn limit_files(groups: &str, mount: &Path) -> Vec<PathBuf> {
+    let paths = groups.lines().filter_map(|line| {
         let (controller, group) = line.split_once(':')?.1.split_once(":/")?;
         // Above memory.high the kernel throttles the process until it nearly stops.
         let files: &[&str] = match controller {
@@ -123,11 +130,17 @@ fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
             _ if controller.split(',').any(|name| name == "memory") => &["memory.limit_in_bytes"],
             _ => &[],
         };
-        let paths = Path::new(group)
-            .ancestors()
-            .flat_map(|group| files.iter().map(move |file| mount.join(controller).join(group).join(file)));
-        paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
+        let paths = Path::new(group).ancestors().flat_map(move |group| {
+            files.iter().map(move |file| mount.join(controller).join(group).join(file))
+        });
+        Some(paths)
     });
+    paths.flatten().collect()
+}
+
+fn memory_limit_bytes(files: &[PathBuf]) -> Option<u64> {
+    let limits =
+        files.iter().filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
     // cgroup v1 reports "unlimited" as a number just below 2^63.
     limits.min().filter(|limit| *limit < 1 << 62)
 }
@@ -164,7 +177,7 @@ mod tests {
         }
         let groups = ["0::/pod/a/b\n", "5:cpu:/pod\n4:memory:/old\n", "4:memory:/\n", "0::/\n"];
         assert_eq!(
-            groups.map(|groups| memory_limit_bytes(groups, mount.path())),
+            groups.map(|groups| memory_limit_bytes(&limit_files(groups, mount.path()))),
             [Some(400), Some(700), None, None]
         );
     }
