@@ -134,6 +134,23 @@ async fn large_request_burst_gets_backpressure() {
     }
 }
 
+/// Like grpc-go, the clients send the headers of all calls before any request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn calls_opened_on_many_connections_stay_within_budget() {
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    let mut connections = join_all((0..100).map(|_| Connection::to(member))).await;
+    join_all(connections.iter_mut().map(Connection::still_serves)).await;
+    let open = |mut connection: Connection| async move { connection.begin(head(PUT)).await };
+    member.signal(Signal::STOP);
+    let calls = connections.iter().cycle().take(50_000).cloned().map(open);
+    let _calls: Vec<_> = stream::iter(calls).buffer_unordered(100).collect().await;
+    member.signal(Signal::CONT);
+    within_budget(member, tokio::time::sleep(Duration::from_secs(5))).await;
+    member.kv().put(put("other", "")).await.unwrap();
+}
+
 /// The member is stopped while the clients send, so that it cannot shrink their windows in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]

@@ -6,6 +6,7 @@ mod empty_range_end;
 mod handshakes;
 pub(crate) mod http_requests;
 mod large_requests;
+mod large_responses;
 mod odd_calls;
 mod peers;
 mod pings;

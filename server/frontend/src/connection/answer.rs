@@ -2,7 +2,7 @@
 
 use super::gzip;
 use super::head::{Encoding, Refusal};
-use super::limits::SENT_BYTES_A_TURN;
+use super::limits::{RESERVED_SEND_BYTES, SENT_BYTES_A_TURN};
 use crate::services::Responses;
 use bytes::{Bytes, BytesMut};
 use detcd_codec::frame::Framed;
@@ -276,7 +276,7 @@ impl Answer {
     }
 
     fn poll_send_unsent(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, h2::Error>> {
-        self.stream.reserve_capacity(self.unsent.len());
+        self.stream.reserve_capacity(self.unsent.len().min(RESERVED_SEND_BYTES));
         while self.stream.capacity() == 0 {
             match ready!(self.stream.poll_capacity(cx)) {
                 Some(capacity) => _ = capacity?,

@@ -56,11 +56,10 @@ pub(super) const WIDE_WINDOW_BYTES: u32 = 1024 * 1024;
 pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(30);
 /// The least, for a connection whose requests wait for memory.
 pub(super) const CROWDED_WINDOW_BYTES: u32 = 4 * 1024;
-/// A connection with this many open calls gets a `call_limit`, until half of them have ended. That must be early, because a
-/// client goes on opening calls until the limit reaches it.
-pub(super) const LIMITED_CALLS_MIN: usize = 64;
+/// A connection that has room for this many more calls gets no `call_limit`, as with etcd.
+pub(super) const UNLIMITED_CALLS_MIN: usize = 16 * 1024;
 /// The limit always lets this many calls wait for memory, whatever other connections hold.
-pub(super) const WAITING_CALLS_MIN: usize = 1024;
+pub(super) const WAITING_CALLS_MIN: usize = 16;
 /// The largest that HTTP/2 allows, so that a call that does not read cannot block the others. `Unread` limits what a connection
 /// holds, and `connection_window` what it has in transit.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
@@ -73,6 +72,9 @@ pub(super) const HEADER_LIST_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
 /// Sent of one answer before other calls get their turn.
 pub(super) const SENT_BYTES_A_TURN: usize = 256 * 1024;
+/// What a response asks of the client's window at once. h2 serves these requests in turn, so a small response waits for this
+/// much of each large one.
+pub(super) const RESERVED_SEND_BYTES: usize = 16 * 1024;
 /// Response bytes of one call that wait for the socket. h2's default of 400 KiB adds up over hundreds of calls. A small
 /// memory budget lowers it.
 pub(super) const SEND_BUFFER_BYTES: usize = 64 * 1024;

@@ -91,7 +91,9 @@ pub async fn serve(
     // Peers limit what they send themselves.
     let window = unread.memory().map(|_| ConnectionWindow::new(Instant::now()));
     let malformed = MalformedRequests::new(answers.remote);
-    let filter = FrameFilter::new(CallLimit::new(limits.calls_max), window, malformed.clone());
+    let (mut call_limit, load) = (CallLimit::new(limits.calls_max), unread.load(0));
+    call_limit.update(load, || unread.waiting_calls_max(load));
+    let filter = FrameFilter::new(call_limit, window, malformed.clone());
     let socket = Corked::new(socket, unread.send_buffer_bytes(), filter);
     let mut driven = pin!(drive(&socket, malformed, answers, limits, unread, stop));
     let turns = poll_fn(|cx| match (driven.as_mut().poll(cx), socket.poll_uncork(cx)) {
@@ -118,8 +120,11 @@ async fn drive(
     let mut calls = pin!(FuturesUnordered::new());
     // Among the calls, so that it is polled only when it is woken.
     calls.push(Either::Left(Either::Left(async {
-        stop.await;
-        Ended::Stop
+        tokio::select! {
+            biased;
+            () = stop => Ended::Stop,
+            never = unread.follow_shares() => never,
+        }
     })));
     let pings = pings::unanswered(connection.ping_pong(), limits.pings);
     calls.push(Either::Left(Either::Right(async {
@@ -192,10 +197,11 @@ fn adjust_limits(
 ) {
     let is_wide = window.is_wide(cx, || !unread.is_crowded());
     let size_bytes = unread.next_window_bytes(window.size_bytes(), is_wide);
-    let is_in_large_message = window.is_reading_large_message();
+    let (is_in_large_message, load) =
+        (window.is_reading_large_message() || unread.awaits_request(), unread.load(calls_open));
     let (has_new_limit, needs_probe) = socket.with_filter(|filter| {
         (
-            filter.call_limit.update(calls_open, unread.waiting_calls(), || unread.waiting_calls_max()),
+            filter.call_limit.update(load, || unread.waiting_calls_max(load)),
             filter.window.as_mut().is_some_and(|window| window.poll_silence(cx, is_in_large_message)),
         )
     });
@@ -210,8 +216,7 @@ fn log_pause(remote: Option<SocketAddr>) {
     if LINES.1.due(LINES.0.now()).is_some() {
         tracing::warn!(
             remote_addr = remote.map(|remote| remote.to_string()).unwrap_or_default(),
-            hint =
-                "its lease renewals wait too; set --max-concurrent-streams, or raise --memory-budget-bytes",
+            hint = "its lease renewals wait too; check the disk, or raise --memory-budget-bytes",
             "paused reading a connection whose waiting calls have used up their memory"
         );
     }

@@ -1,13 +1,14 @@
 //! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
+use super::call_limit::Load;
 use super::limits::{
-    CROWDED_WINDOW_BYTES, IDLE_WINDOW_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, WAITING_CALLS_MIN,
-    WIDE_WINDOW_BYTES,
+    CROWDED_WINDOW_BYTES, IDLE_WINDOW_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES,
 };
 use super::spill::{Spill, Spilled};
 use detcd_codec::request_memory::{CALL_BYTES, ConnectionMemory, RequestMemory, SMALL_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::watch;
 use tonic::Status;
 
 /// A byte limit for a group of calls. The call that exceeds it is rejected.
@@ -27,12 +28,37 @@ struct Counter {
     silent: AtomicUsize,
     /// For all clients together, the connections that have a call at `Stage::Queued`.
     crowded_connections: AtomicUsize,
+    /// For all clients together.
+    connections: AtomicUsize,
+    /// At least `connections`. It changes rarely, because each change wakes them all.
+    shares: AtomicUsize,
+    shares_changed: watch::Sender<()>,
     shared: Option<Unread>,
     /// Set for all clients together, if the process has a data directory.
     spill: Option<Spill>,
     /// Set for all clients together, and for each of their connections. Peers do not wait for memory.
     memory: Option<RequestMemory>,
     connection_memory: Option<Arc<ConnectionMemory>>,
+}
+
+impl Counter {
+    fn count_connections(&self, change: usize) {
+        self.shares_changed.send_if_modified(|()| {
+            let count = self.connections.fetch_add(change, Ordering::Relaxed).wrapping_add(change);
+            let shares = self.shares.load(Ordering::Relaxed);
+            let is_due = !(shares / 4..=shares).contains(&count);
+            if is_due {
+                self.shares.store(count.next_power_of_two(), Ordering::Relaxed);
+            }
+            is_due
+        });
+    }
+}
+
+impl Drop for Counter {
+    fn drop(&mut self) {
+        self.shared.iter().for_each(|all| all.0.count_connections(usize::MAX));
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,19 +105,28 @@ impl Held {
 
 impl Unread {
     pub fn new(max_bytes: usize) -> Unread {
-        Unread(Arc::new(Counter { max_bytes, ..Counter::default() }))
+        Unread::with(|counter| counter.max_bytes = max_bytes)
+    }
+
+    fn with(set: impl FnOnce(&mut Counter)) -> Unread {
+        let mut counter = Counter::default();
+        set(&mut counter);
+        Unread(Arc::new(counter))
     }
 
     /// The limit for all clients, whose large requests wait for `memory`.
     pub(crate) fn within(memory: RequestMemory, spill: Option<Spill>) -> Unread {
-        Unread(Arc::new(Counter { memory: Some(memory), spill, ..Counter::default() }))
+        Unread::with(|counter| (counter.memory, counter.spill) = (Some(memory), spill))
     }
 
     /// A limit for one connection, whose calls also count against this one.
     pub fn share(&self, max_bytes: usize) -> Unread {
-        let (shared, memory) = (Some(self.clone()), self.0.memory.clone());
-        let connection_memory = memory.as_ref().map(RequestMemory::for_connection);
-        Unread(Arc::new(Counter { max_bytes, shared, memory, connection_memory, ..Counter::default() }))
+        self.0.count_connections(1);
+        Unread::with(|counter| {
+            counter.connection_memory = self.0.memory.as_ref().map(RequestMemory::for_connection);
+            (counter.max_bytes, counter.shared, counter.memory) =
+                (max_bytes, Some(self.clone()), self.0.memory.clone());
+        })
     }
 
     pub(super) fn memory(&self) -> Option<&Arc<ConnectionMemory>> {
@@ -115,18 +150,36 @@ impl Unread {
     }
 
     /// The calls that wait for memory, or may do so once their request has arrived.
-    pub(super) fn waiting_calls(&self) -> usize {
+    fn waiting_calls(&self) -> usize {
         self.calls(Stage::Opened) + self.calls(Stage::Queued) + self.calls(Stage::Arrived)
     }
 
+    pub(super) fn load(&self, calls_open: usize) -> Load {
+        let shares = self.0.shared.as_ref().map_or(1, |all| all.0.shares.load(Ordering::Relaxed));
+        Load {
+            waiting: self.waiting_calls(),
+            others: calls_open.saturating_sub(self.waiting_calls()),
+            shares,
+        }
+    }
+
     /// How many waiting calls this connection may have. `None` for a peer.
-    pub(super) fn waiting_calls_max(&self) -> Option<usize> {
+    pub(super) fn waiting_calls_max(&self, load: Load) -> Option<usize> {
         let (memory, all) = (self.0.memory.as_ref()?, self.0.shared.as_ref()?);
-        Some(
-            (memory.waiting_calls_max() + self.waiting_calls())
-                .saturating_sub(all.waiting_calls())
-                .max(WAITING_CALLS_MIN),
-        )
+        Some(load.waiting_max(all.waiting_calls(), memory.waiting_calls_max()))
+    }
+
+    /// Wakes its task whenever `Load::shares` changes, so that an idle connection gets a new limit too.
+    pub(super) async fn follow_shares<T>(&self) -> T {
+        if let Some(mut shares) = self.0.shared.as_ref().map(|all| all.0.shares_changed.subscribe()) {
+            while shares.changed().await.is_ok() {}
+        }
+        std::future::pending().await
+    }
+
+    /// Whether a call may have part of a request to send.
+    pub(super) fn awaits_request(&self) -> bool {
+        self.calls(Stage::Opened) > 0
     }
 
     /// A place on disk for a waiting request, if those in memory have their share.
@@ -143,8 +196,8 @@ impl Unread {
 
     /// Whether this connection's socket must not be read for now. One of its calls will wake its task.
     ///
-    /// This is the last resort, for calls that clients opened before a `call_limit` reached them. If those have used up all memory, the
-    /// alternative is to reject them.
+    /// This is the last resort, for requests that arrive faster than they move to disk, and for clients that ignore their `call_limit`.
+    /// If those have used up all memory, the alternative is to reject them.
     pub(super) fn pauses_reading(&self) -> bool {
         let frees_memory_unread = self.0.spilling.load(Ordering::Relaxed) > 0
             || self.calls(Stage::Arrived) > 0 && self.calls(Stage::Receiving) == 0;
@@ -328,14 +381,23 @@ mod tests {
     fn calls_within_announced_limit_do_not_pause_reading() {
         let memory = RequestMemory::new(256 << 20);
         let shared = Unread::within(memory.clone(), None);
-        let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
+        let bulk = shared.share(usize::MAX);
         let spilled = Held { stage: Stage::Arrived, ..unread(5) };
         bulk.update(unread(0), Held { bytes: memory.unspilled_bytes_max(), ..spilled });
-        while bulk.waiting_calls() < bulk.waiting_calls_max().unwrap() * 17 / 16 {
+        while bulk.waiting_calls() < memory.waiting_calls_max() * 17 / 16 {
             bulk.update(unread(0), spilled);
             assert!(!bulk.pauses_reading(), "at {} calls", bulk.waiting_calls());
         }
-        assert_eq!(other.waiting_calls_max(), Some(WAITING_CALLS_MIN));
+    }
+
+    #[test]
+    fn shares_cover_the_connections_and_shrink_late() {
+        let shared = Unread::new(0);
+        let mut connections = Vec::from_iter((0..65).map(|_| shared.share(0)));
+        for (count, shares) in [(65, 128), (32, 128), (31, 32), (1, 1)] {
+            connections.truncate(count);
+            assert_eq!(connections[0].load(0).shares, shares, "{count} connections");
+        }
     }
 
     #[test]

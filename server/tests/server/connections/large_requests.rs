@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
 use detcd_testkit::raw::{Connection, PUT, RANGE, WATCH, connect_to, framed, framed_bytes, head};
-use detcd_testkit::{Cluster, PATIENCE, Process, local_range, put};
+use detcd_testkit::{Cluster, PATIENCE, Process, eventually, local_range, put};
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
 use prost::Message;
@@ -214,11 +214,20 @@ async fn open_streams_continue_beside_more_calls_than_can_wait() {
     for call in calls {
         assert_eq!(call.await.unwrap(), Some(0));
     }
-    let lifted_by = Instant::now() + PATIENCE;
-    while connection.calls_max() != u32::MAX as usize {
-        assert!(lifted_by > Instant::now(), "the limit stays at {}", connection.calls_max());
-        connection.still_serves().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_share_the_call_limit_and_a_busy_one_gets_more() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let mut connections = join_all((0..100).map(|_| Connection::to(&cluster.members[0]))).await;
+    join_all(connections.iter_mut().map(Connection::still_serves)).await;
+    let is_shared = async || connections.iter().all(|connection| connection.calls_max() < 80).then_some(());
+    eventually("a share for each connection", is_shared).await;
+    let mut watches = Vec::new();
+    for _ in 0..1000 {
+        watches.push(timeout(PATIENCE, connections[0].begin(head(WATCH))).await.expect("the limit rises"));
     }
+    connections[0].still_serves().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
