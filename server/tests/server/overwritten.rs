@@ -141,3 +141,29 @@ async fn repair_sets_aside_segments_of_another_copy() {
     assert_eq!(keys(member).await, KEYS);
     assert_eq!(Vec::from_iter(replaced(member).iter().map(|dir| segments(dir))), [2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_histories_that_the_wal_cannot_tell_apart_are_refused() {
+    let mut cluster = Cluster::alone(&["--snapshot-count=5"]).await;
+    let member = &mut cluster.members[0];
+    let common = back_up(member, "common").await;
+    let (wal, snap) = (member.data_dir.join("member/wal"), member.data_dir.join("member/snap"));
+    let (first, mut backups) = (wal.join(&files(&wal, ".wal")[0]), Vec::new());
+    for (name, count) in [("longer", 60), ("shorter", 30)] {
+        wipe(member);
+        copy(&common, &member.data_dir);
+        member.start();
+        write(member, "other").await;
+        for _ in 0..count {
+            member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
+        }
+        eventually("the segment with the epoch's ID to go", async || (!first.exists()).then_some(())).await;
+        backups.push(back_up(member, name).await);
+    }
+    copy(&backups[0].join("."), &member.data_dir);
+    let manifests = files(&snap, ".snap");
+    member.start();
+    assert!(!member.ended().await.success());
+    assert!(member.log().contains("restore one copy into an empty directory"), "{}", member.log());
+    assert_eq!(files(&snap, ".snap"), manifests);
+}
