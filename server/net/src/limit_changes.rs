@@ -27,7 +27,8 @@ pub async fn follow(_files: Vec<PathBuf>, _changed: impl FnMut()) -> std::io::Re
     Ok(())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt;
@@ -45,6 +46,7 @@ mod tests {
         for limit in ["500", "400"] {
             std::fs::write(&file, limit).unwrap();
             tokio::select! {
+                biased;
                 ended = &mut following => panic!("{ended:?}"),
                 seen = seen.wait_for(|seen| seen == limit) => drop(seen.unwrap()),
             }

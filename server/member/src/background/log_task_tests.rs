@@ -219,7 +219,8 @@ fn snapshot_rename_is_durable_before_wal_writes() {
         log.persisted(3).await;
         assert!(matches!(named.await, Ok(InstallOutcome::Installed)));
         let calls = log.machine.calls();
-        assert_eq!(calls[before..][..2], ["rename /snap/received.snap.tmp", "sync /snap"]);
+        let marked = "create /snap/0000000000000009-0000000000000001.snap.tmp";
+        assert_eq!(calls[before..][..3], [marked, "rename /snap/received.snap.tmp", "sync /snap"]);
         assert!(log.machine.left(Kept::Nothing, Kept::Nothing).contains_key(&name.path(snap)));
     });
 }

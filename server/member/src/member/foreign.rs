@@ -11,7 +11,7 @@ use std::path::Path;
 /// Returns those of `names` that the WAL contradicts.
 ///
 /// # Errors
-/// The WAL vouches for snapshots of two histories, because it no longer has the entry with their epoch's ID.
+/// The disk failed, or the WAL vouches for snapshots of two histories, because it no longer has the entry with their epoch's ID.
 pub(super) async fn find(
     disk: &dyn Disk,
     snap: &Path,
@@ -21,7 +21,7 @@ pub(super) async fn find(
     let (mut foreign, mut own) = (Vec::new(), Vec::<History>::new());
     for &name in names {
         let path = name.path(snap);
-        let history = snapshot_file::history(disk, &path).await;
+        let history = snapshot_file::try_history(disk, &path).await?;
         let history = history.unwrap_or_else(|| History::ending_at((name.index, name.term)));
         if log.contradicts(&history) {
             foreign.push(name);

@@ -10,7 +10,7 @@
 //! falls back to the older one and renames the corrupt file (`set_aside`).
 
 use super::value_store::{StateError, ValueStore};
-use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, read_around_errors};
 use detcd_engine::history::History;
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
@@ -22,6 +22,8 @@ use detcd_engine::storage::named_members;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// How much of a file is read for its header.
+const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The size of one read.
 pub(super) const READ_BYTES: usize = 1024 * 1024;
 /// The number of snapshots to retain.
@@ -228,11 +230,16 @@ pub(crate) async fn members(disk: &dyn Disk, path: &Path) -> Vec<Member> {
 
 /// Returns the history in a snapshot's header, or `None` if the header is corrupt.
 pub(crate) async fn history(disk: &dyn Disk, path: &Path) -> Option<History> {
-    named_history(&prefix(disk, path).await)
+    try_history(disk, path).await.ok()?
+}
+
+/// Like `history`, but only an unreadable page counts as corruption. Other disk errors are returned.
+pub(crate) async fn try_history(disk: &dyn Disk, path: &Path) -> Result<Option<History>, DiskError> {
+    let file = disk.open(path).await.context("open", path)?;
+    Ok(named_history(&read_around_errors(&*file, path, 0, HEADER_BYTES_MAX).await?))
 }
 
 async fn prefix(disk: &dyn Disk, path: &Path) -> Vec<u8> {
-    const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
     async { disk.open(path).await?.read_at(0, HEADER_BYTES_MAX).await }.await.unwrap_or_default()
 }
 
