@@ -138,7 +138,8 @@ impl ConnectionWindow {
         let round_trips = elapsed.div_duration_f64(self.round_trip.unwrap_or_default().max(ROUND_TRIP_MIN));
         self.recent_bytes =
             self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
-        self.size_bytes = self.size_bytes.max(WINDOW_BYTES_MIN + (ROUND_TRIPS * self.recent_bytes) as i64);
+        self.size_bytes =
+            self.size_bytes.max(INITIAL_CREDIT_BYTES + (ROUND_TRIPS * self.recent_bytes) as i64);
         let is_waiting = self.advance(Silence::Confirmed, Silence::Credited);
         let extra_bytes = if is_waiting { WIDE_WINDOW_BYTES } else { 0 };
         let missing_bytes = self.size_bytes + i64::from(extra_bytes) - self.credit_bytes;
@@ -196,6 +197,19 @@ mod tests {
             prop_assert_eq!(late_bytes, bytes_per_ms * DURATION_MS as usize / 2);
             let round_trip_bytes = bytes_per_ms * round_trip_ms.max(100) as usize;
             prop_assert!(peak_bytes <= (132 << 10) + 2 * round_trip_bytes + 2 * bytes_per_ms, "{peak_bytes} bytes wait");
+        }
+    }
+
+    /// A link that hundreds of connections share delivers a piece of each in turn.
+    #[test]
+    fn occasional_pieces_do_not_grow_the_window() {
+        let start = Instant::now();
+        let mut window = ConnectionWindow::new(start);
+        window.withhold(1 << 30);
+        for second in 1..10 {
+            window.note_data(32_000);
+            window.grant(|| start + Duration::from_secs(second));
+            assert!(window.credit_bytes <= WINDOW_BYTES_MIN, "{window:?}");
         }
     }
 
