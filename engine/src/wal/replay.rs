@@ -1,6 +1,6 @@
 //! Replays WAL records to reconstruct the Raft log.
 
-use crate::history::{EpochId, History};
+use crate::history::{EpochId, History, Relation};
 use crate::ids::MemberId;
 use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use std::collections::{BTreeMap, VecDeque};
@@ -133,8 +133,8 @@ pub struct LogReplay {
     removed: u64,
     /// The terms of the log. The base's term is 0 if that entry existed only in removed segments.
     terms: Terms,
-    /// The ID of each term whose first entry is in the log.
-    epoch_ids: BTreeMap<u64, EpochId>,
+    /// The ID of each term whose first entry is in the log, or `None` if that entry is empty.
+    epoch_ids: BTreeMap<u64, Option<EpochId>>,
     /// The entries after `covered`.
     pub(super) entries: VecDeque<LogEntry>,
     /// The total size of the data in `entries`.
@@ -229,10 +229,14 @@ impl LogReplay {
             self.terms = Terms::after(entry.index - 1, 0);
         }
         probe!("replaced_entries_replayed", entry.index <= self.terms.last_index());
-        if self.terms.at(entry.index - 1) != Some(entry.term) {
+        let previous_term = self.terms.at(entry.index - 1);
+        if previous_term != Some(entry.term) {
             // This entry replaces those of its own term and of later ones.
             drop(self.epoch_ids.split_off(&entry.term));
-            self.epoch_ids.extend(EpochId::in_entry(&entry).map(|id| (entry.term, id)));
+            let id = EpochId::in_entry(&entry);
+            if id.is_some() || entry.data.is_empty() && previous_term > Some(0) {
+                self.epoch_ids.insert(entry.term, id);
+            }
         }
         self.terms.push(entry.index, entry.term);
         while let Some(replaced) = self.entries.pop_back_if(|last| last.index >= entry.index) {
@@ -305,15 +309,17 @@ impl LogReplay {
         self.terms.at(index) == Some(term)
     }
 
-    /// I17: whether the log has another entry than `history` at that history's last index. Unlike
-    /// `vouches_for`, this tells two leaders of one term apart.
+    /// I17: compares the log with `history` at that history's last index. Unlike `vouches_for`, this tells two
+    /// leaders of one term apart.
     #[doc(hidden)]
-    pub fn contradicts(&self, history: &History) -> bool {
+    pub fn compare(&self, history: &History) -> Relation {
         let index = history.last_index();
-        self.terms.at(index).filter(|term| *term > 0).is_some_and(|term| {
-            let own = History::ending_in((index, term), self.epoch_ids.get(&term).copied());
-            own.compare(history).fork_index().is_some()
-        })
+        let Some(term) = self.terms.at(index).filter(|term| *term > 0) else { return Relation::Unknown };
+        match self.epoch_ids.get(&term) {
+            // A release before 0.1.2 began the log's epoch, and a later one the history's.
+            Some(None) if history.id_of(term).is_some() => Relation::Fork(index),
+            id => History::ending_in((index, term), id.copied().flatten()).compare(history),
+        }
     }
 
     /// Returns the log after `snapshot`, which should be the newest one that passes `vouches_for`.

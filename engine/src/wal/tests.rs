@@ -1,6 +1,7 @@
 use super::*;
-use crate::history::{EpochId, History};
+use crate::history::{EpochId, History, Relation};
 use crate::raft::{EntryKind, HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta};
+use bytes::Bytes;
 
 const EXPECTED: ExpectedSegment = ExpectedSegment {
     cluster: ClusterId(0xc1),
@@ -322,26 +323,30 @@ fn replay_vouches_only_for_logged_or_installed_snapshots() {
 }
 
 #[test]
-fn replay_contradicts_only_other_terms_and_other_epoch_ids() {
+fn replay_compares_terms_and_epoch_ids() {
     let [one, other] = [1, 2].map(|seed| EpochId::derive(seed, 2));
     let entries = vec![LogEntry { data: one.to_entry(), ..entry(2, 2) }, entry(3, 2)];
     let mut log = replay(&records()[..2]).unwrap();
     log.push(LogRecord::Append { hard_state: Some(hard_state(2, 1)), entries }).unwrap();
     for (position, id, expected) in [
-        ((3, 2), Some(one), false),
-        ((3, 2), None, false),
-        ((3, 2), Some(other), true),
-        ((2, 2), Some(other), true),
-        ((3, 1), None, true),
-        ((4, 2), Some(other), false),
+        ((3, 2), Some(one), Relation::Prefix),
+        ((3, 2), None, Relation::Unknown),
+        ((3, 2), Some(other), Relation::Fork(3)),
+        ((2, 2), Some(other), Relation::Unrelated),
+        ((3, 1), None, Relation::Fork(3)),
+        ((4, 2), Some(other), Relation::Unknown),
     ] {
-        assert_eq!(log.contradicts(&History::ending_in(position, id)), expected, "{position:?} {id:?}");
+        assert_eq!(log.compare(&History::ending_in(position, id)), expected, "{position:?} {id:?}");
     }
     for (record, index) in [(installed(9, 2, 3), 9), (append(None, &[(2, 2)]), 2)] {
         let mut log = log.clone();
         log.push(record).unwrap();
-        assert!(!log.contradicts(&History::ending_in((index, 2), Some(other))), "the ID was replaced");
+        assert_eq!(log.compare(&History::ending_in((index, 2), Some(other))), Relation::Unknown);
     }
+    let entries = vec![LogEntry { data: Bytes::new(), ..entry(4, 3) }];
+    log.push(LogRecord::Append { hard_state: Some(hard_state(3, 1)), entries }).unwrap();
+    let relations = [Some(other), None].map(|id| log.compare(&History::ending_in((4, 3), id)));
+    assert_eq!(relations, [Relation::Fork(4), Relation::Unknown], "an earlier release began the term");
 }
 
 #[test]

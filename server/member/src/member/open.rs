@@ -1,10 +1,11 @@
 //! Recovers a member's state from its data directory.
 
+use super::foreign::{self, Foreign};
 use super::initialize::{Opening, lock, wal_config};
 use super::own_history::OwnHistory;
 use super::refetch::{Refetch, RefetchError};
 use super::start_error::StartError;
-use super::{Deps, foreign, survivor};
+use super::{Deps, survivor};
 use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
 use crate::metrics::Metrics;
 use crate::repair::Peers;
@@ -90,7 +91,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
     let ReadFiles { name, damaged, foreign, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     rename_damaged(&files, damaged, name).await?;
-    remove_unrecorded(&files, (&data_dir, &meta), name, (&foreign, &pending)).await?;
+    remove_unrecorded(&files, (&data_dir, &meta), (name, &wal), (&foreign, &pending)).await?;
     wal.remove_skipped().await?;
     wal.remove_later_stops().await?;
     // A power loss can undo recent removals, so repeat them.
@@ -147,20 +148,21 @@ async fn rename_damaged(
 }
 
 /// Removes the snapshots that are foreign, or newer than the loaded one. I34: unless they are all pending,
-/// they have writes that the WAL lacks, so the files are copied first.
+/// they have writes that the WAL lacks, so the files are copied first. They are also copied if they are known
+/// to be of two copies, and cannot be compared.
 async fn remove_unrecorded(
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &Meta),
-    loaded: SnapshotName,
-    (foreign, pending): (&[SnapshotName], &[SnapshotName]),
+    (loaded, wal): (SnapshotName, &Wal),
+    (foreign, pending): (&Foreign, &[SnapshotName]),
 ) -> Result<(), DiskError> {
     let disk = &**files.disk;
     let mut names = snapshot_file::list(disk, files.snap).await?;
-    names.retain(|name| *name > loaded || foreign.contains(name));
-    if names.iter().any(|name| !pending.contains(name)) {
+    names.retain(|name| *name > loaded || foreign.names.contains(name));
+    if names.iter().any(|name| !pending.contains(name)) || foreign.may_have_more && wal.has_later_stops() {
         let paths = Vec::from_iter(names.iter().map(|name| name.path(files.snap)));
-        tracing::warn!(snapshots = ?paths, "copying this member's files, because the WAL lacks writes of these snapshots");
-        let remedy = "delete those snapshots, which loses their writes";
+        tracing::warn!(unrecorded = ?paths, "copying this member's files, because its snapshots may not all belong to its WAL");
+        let remedy = "restore one copy of the data directory into an empty directory";
         set_aside(files, &OldFiles::list(disk, &data_dir.member()).await?, meta.boot, remedy).await?;
     }
     snapshot_file::remove_unrecorded(disk, files.snap, &names).await
@@ -221,8 +223,7 @@ pub(super) struct ReadFiles {
     name: SnapshotName,
     /// Newer snapshots that are corrupt.
     damaged: Vec<SnapshotName>,
-    /// Snapshots of another history than the WAL's.
-    foreign: Vec<SnapshotName>,
+    foreign: Foreign,
     wal: Wal,
     pub(super) recovered: Recovered,
     replayed: Replayed,
@@ -444,7 +445,7 @@ struct IntactSnapshot {
     opened: Opened,
     /// Newer snapshots that match the WAL but are corrupt, newest first.
     damaged: Vec<SnapshotName>,
-    foreign: Vec<SnapshotName>,
+    foreign: Foreign,
     newest_error: Option<ReadError>,
 }
 
@@ -469,7 +470,8 @@ async fn newest_intact(
     let foreign = foreign::find(&**disk, snap, &names, &opened.replay).await?;
     // If no snapshot matches the WAL, keep the newest, so that the replay reports the mismatch.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {
-        names.retain(|name| opened.replay.vouches_for(name.index, name.term) && !foreign.contains(name));
+        names
+            .retain(|name| opened.replay.vouches_for(name.index, name.term) && !foreign.names.contains(name));
     } else {
         names.drain(..names.len().saturating_sub(1));
     }
@@ -501,7 +503,7 @@ async fn newest_intact(
             Err(ReadError::Disk(failure)) => return Err(failure.into()),
         }
     }
-    let missing = if foreign.is_empty() { "the snapshot" } else { "a snapshot that matches the WAL" };
+    let missing = if foreign.names.is_empty() { "the snapshot" } else { "a snapshot that matches the WAL" };
     let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing };
     Err(newest_error.map_or(missing.into(), StartError::Snapshot))
 }

@@ -41,7 +41,7 @@ pub(super) async fn newest_readable(
         let (replay, problem, _) = wal::read_intact(&**disk, wal, name.index).await?;
         let mut corrupt_segment = corrupt_segment(&**disk, problem).await?;
         let is_own = replay.vouches_for(name.index, name.term)
-            && foreign::find(&**disk, snap, &[name], &replay).await?.is_empty();
+            && foreign::find(&**disk, snap, &[name], &replay).await?.names.is_empty();
         if !is_own && corrupt_segment.is_none() {
             continue;
         }

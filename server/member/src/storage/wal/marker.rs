@@ -92,6 +92,11 @@ pub(crate) async fn missing_end(
 }
 
 impl Wal {
+    /// Whether the markers show that one copy of the directory was written over another.
+    pub(crate) fn has_later_stops(&self) -> bool {
+        self.has_later_stops
+    }
+
     /// Removes all stop markers but the earliest, which would otherwise weaken the marker of the next stop.
     pub(crate) async fn remove_later_stops(&mut self) -> Result<(), DiskError> {
         if !std::mem::take(&mut self.has_later_stops) {
