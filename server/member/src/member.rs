@@ -1,5 +1,6 @@
 //! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
+mod boot_count;
 #[doc(hidden)]
 pub mod bootstrap;
 mod foreign;
@@ -9,9 +10,11 @@ pub mod offline;
 mod open;
 mod options;
 mod own_history;
+mod read_files;
 #[doc(hidden)]
 pub mod recover;
 mod refetch;
+mod repair_files;
 #[doc(hidden)]
 pub mod salvage;
 mod start;

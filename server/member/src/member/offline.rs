@@ -1,7 +1,8 @@
 //! Opens a stopped member's data directory for `detcd recover`. The disk is closed afterwards.
 
 use super::initialize::{Opening, lock, wal_config};
-use super::open::{open, read_files};
+use super::open::open;
+use super::read_files::read_files;
 use super::refetch::Refetch;
 use super::{Deps, StartError, survivor};
 use crate::disk::Disk;
