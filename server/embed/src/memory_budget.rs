@@ -8,6 +8,7 @@ use detcd_member::member::offline;
 use detcd_member::metrics::Metrics;
 use detcd_net::limit_changes;
 use detcd_net::resources::{available_memory_bytes, memory_limit_files};
+use std::sync::{Arc, Mutex};
 use tracing::{info, warn};
 
 /// A large write is in memory about four times at once while it is replicated. The rest is a margin.
@@ -47,12 +48,14 @@ pub(crate) fn choose(settings: &Settings) -> Option<u64> {
 }
 
 /// Each call of the result sets the budget to the available memory.
-pub(crate) fn follower(member: MemberHandle) -> impl FnMut() {
-    let mut previous = None;
+pub(crate) fn follower(member: MemberHandle) -> impl Fn() + Clone {
+    let previous = Arc::new(Mutex::new(None));
     move || {
+        // Clones take turns, so that an earlier reading cannot overwrite a later one.
+        let mut previous = previous.lock().expect("no panic while it is held");
         let (latest, old_bytes) = (available_memory_bytes(), member.memory().limits().memory_bytes);
         // One failed read of a cgroup file would give the host's memory, so an increase must be seen twice.
-        let is_confirmed = std::mem::replace(&mut previous, latest) == latest || latest < Some(old_bytes);
+        let is_confirmed = std::mem::replace(&mut *previous, latest) == latest || latest < Some(old_bytes);
         if let Some(budget_bytes) = latest.filter(|latest| is_confirmed && *latest != old_bytes) {
             info!(budget_bytes, old_bytes, "the available memory has changed; set the memory budget");
             member.set_memory_budget(budget_bytes);
@@ -60,9 +63,9 @@ pub(crate) fn follower(member: MemberHandle) -> impl FnMut() {
     }
 }
 
-/// Lowers the budget as soon as a cgroup limit is lowered.
-pub(crate) async fn follow_writes(member: MemberHandle) {
-    if let Err(error) = limit_changes::follow(memory_limit_files(), follower(member)).await {
+/// Calls a [`follower`] as soon as a cgroup limit is written.
+pub(crate) async fn follow_writes(follower: impl Fn()) {
+    if let Err(error) = limit_changes::follow(memory_limit_files(), follower).await {
         info!(%error, "cannot watch the cgroup's memory limit; checking it once a second");
     }
 }

@@ -156,15 +156,15 @@ where
     let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
     sides.iter().for_each(|tls| tls.log_warnings());
     register_certificates(handle.metrics().registry(), sides.clone());
-    let mut budget = settings.memory_budget_bytes.is_none().then(|| memory_budget::follower(handle.clone()));
+    let budget = settings.memory_budget_bytes.is_none().then(|| memory_budget::follower(handle.clone()));
     // Dropping the set ends the task, which would otherwise keep an embedded member's memory.
     let mut following = JoinSet::new();
-    if budget.is_some() {
-        following.spawn(memory_budget::follow_writes(handle.clone()));
+    if let Some(follower) = budget.clone() {
+        following.spawn(memory_budget::follow_writes(follower));
     }
     following.spawn(detcd_net::reload::every_second(move || {
         sides.iter().for_each(|tls| tls.look());
-        budget.iter_mut().for_each(|follow| follow());
+        budget.iter().for_each(|follow| follow());
     }));
     let (traces, exporter) = settings.traces.as_ref().map(traces::start).unzip();
     let metrics = Arc::new(ServingMetrics::new(
