@@ -22,6 +22,8 @@ pub(super) struct Load {
     /// The calls that wait for memory, or may do so once their request has arrived.
     pub(super) waiting: usize,
     pub(super) others: usize,
+    /// See `recent_calls`.
+    pub(super) recent: usize,
     /// The number of equal shares into which all connections divide the memory for waiting calls.
     pub(super) shares: usize,
 }
@@ -30,9 +32,9 @@ impl Load {
     /// How many of this connection's calls may wait, if `all_waiting` do so in the process and `all_max` may.
     ///
     /// A quarter of the memory is kept for equal shares, which clients may use at any time. A connection gets the rest only in
-    /// proportion to its open calls, because all connections may ask at once.
+    /// proportion to its open or recent calls, because all connections may ask at once.
     pub(super) fn waiting_max(self, all_waiting: usize, all_max: usize) -> usize {
-        let wanted = self.waiting + 2 * (self.waiting + self.others);
+        let wanted = self.waiting + 2 * (self.waiting + self.others).max(self.recent);
         let (kept, all_waiting) = (all_max / 4, all_waiting.max(self.waiting));
         let available = (all_max - kept).saturating_mul(self.waiting + 1) / (all_waiting + 1);
         wanted.min(available).max(kept / self.shares).max(WAITING_CALLS_MIN)
@@ -43,6 +45,7 @@ impl Load {
         self.shares == earlier.shares
             && self.waiting.max(earlier.waiting) < change_min
             && self.others.abs_diff(earlier.others) < change_min
+            && self.recent.abs_diff(earlier.recent) < change_min
     }
 }
 
@@ -78,6 +81,11 @@ impl CallLimit {
         self.wanted != self.announced
     }
 
+    /// Whether the limit may be too high once the recent calls are past. An idle connection must then lower it.
+    pub(super) fn depends_on_recent_calls(&self) -> bool {
+        self.computed_for.is_some_and(|(load, waiting_max)| load.recent > waiting_max / 4)
+    }
+
     /// Call it for each frame that h2 writes. Returns the frame to send instead, if any.
     pub(super) fn rewrite(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let settings = frame[3..].strip_prefix(&SETTINGS).filter(|_| self.wanted != self.announced)?;
@@ -100,7 +108,7 @@ mod tests {
     const WINDOW_FRAME: [u8; 15] = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 1, 0, 0];
 
     fn load(waiting: usize, others: usize) -> Load {
-        Load { waiting, others, shares: 1 }
+        Load { waiting, others, recent: 0, shares: 1 }
     }
 
     #[test]
@@ -142,6 +150,13 @@ mod tests {
         assert!(limit.update(load(101, 0), || Some(UNLIMITED_CALLS_MIN + 100)));
     }
 
+    #[test]
+    fn recent_calls_raise_the_limit_only_while_memory_is_free() {
+        let load = Load { waiting: 0, others: 0, recent: 500, shares: 256 };
+        assert_eq!(load.waiting_max(0, 14_000), 1000);
+        assert_eq!(load.waiting_max(10_000, 14_000), WAITING_CALLS_MIN);
+    }
+
     proptest! {
         /// In each round trip, some clients open all calls that their limits allow, and none of those ends.
         #[test]
@@ -155,7 +170,7 @@ mod tests {
             for round in 0..40 {
                 let all_waiting = waiting.iter().sum();
                 for (waiting, _) in waiting.iter_mut().zip(&first_rounds).filter(|(_, first)| round >= **first) {
-                    let load = Load { waiting: *waiting, others: 0, shares };
+                    let load = Load { waiting: *waiting, others: 0, recent: 0, shares };
                     *waiting = load.waiting_max(all_waiting, all_max).max(*waiting);
                 }
                 prop_assert!(waiting.iter().sum::<usize>() <= bound, "{waiting:?}");

@@ -86,6 +86,11 @@ impl ConnectionWindow {
         self.may_grant |= self.advance(Silence::Probed, Silence::Confirmed);
     }
 
+    /// The measured round-trip time, but at least `ROUND_TRIP_MIN`.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip.unwrap_or_default().max(ROUND_TRIP_MIN)
+    }
+
     /// Call it when h2 has accepted a SETTINGS frame, which it does only once the earlier ones are acknowledged.
     pub(super) fn note_settings(&mut self) {
         self.advance(Silence::NeedsProbe, Silence::Probed);
@@ -135,7 +140,7 @@ impl ConnectionWindow {
     pub(super) fn grant(&mut self, now: impl FnOnce() -> Instant) -> Option<u32> {
         let now = std::mem::take(&mut self.may_grant).then(now)?;
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
-        let round_trips = elapsed.div_duration_f64(self.round_trip.unwrap_or_default().max(ROUND_TRIP_MIN));
+        let round_trips = elapsed.div_duration_f64(self.round_trip());
         self.recent_bytes =
             self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
         self.size_bytes =

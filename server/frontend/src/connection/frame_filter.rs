@@ -166,7 +166,7 @@ pub(super) mod tests {
             let mut filter = filter(Some(ConnectionWindow::new(Instant::now())));
             let update = [&WINDOW_UPDATE[..], &[0, 1, 0, 0]].concat();
             // The filter now wants to hold back the next BDP_ACK, and to extend the next window setting.
-            let load = Load { waiting: 98, others: 2, shares: 1 };
+            let load = Load { waiting: 98, others: 2, recent: 0, shares: 1 };
             prop_assert!(!filter.acks.holds_back() && filter.call_limit.update(load, || Some(256)));
             let setting = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 1, 0, 0];
             let keepalive_ack = [&BDP_ACK[..HEADER_BYTES], &[0; 8]].concat();

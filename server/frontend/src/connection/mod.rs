@@ -26,6 +26,7 @@ mod malformed;
 mod messages;
 mod paced;
 mod pings;
+mod recent_calls;
 mod spill;
 mod stream_window;
 mod unread;
@@ -39,7 +40,7 @@ pub use unread::Unread;
 use crate::http::Site;
 use crate::services::Services;
 use bytes::Bytes;
-use call_limit::CallLimit;
+use call_limit::{CallLimit, Load};
 use connection_window::ConnectionWindow;
 use corked::Corked;
 use detcd_member::clock::{Clock, RealClock};
@@ -56,6 +57,7 @@ use limits::{
 };
 use malformed::MalformedRequests;
 use paced::{Paced, Turn};
+use recent_calls::RecentCalls;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -132,7 +134,7 @@ async fn drive(
         Ended::Client
     })));
     let (mut calls_open, mut window) = (0_usize, StreamWindow::new(unread.first_window_bytes()));
-    let mut idle = pin!(idle_sleep(&limits));
+    let (mut recent, mut idle) = (RecentCalls::new(Instant::now()), pin!(idle_sleep(&limits)));
     poll_fn(|cx| {
         // The calls run first, so that the connection writes their responses in the same turn. Otherwise the send buffers of
         // all connections that wait for their next turn would be full at once.
@@ -171,13 +173,14 @@ async fn drive(
                 let call = audit_log::audited(answers.audited.as_ref(), &method, call);
                 calls.push(Either::Right(call.map(|()| Ended::Call)));
                 calls_open += 1;
+                recent.add();
             }
             // A call that has got input or room has woken this task, but a new one has not.
             if calls_open == calls_before {
                 break;
             }
         }
-        adjust_limits(cx, socket, &mut connection, &mut window, &unread, calls_open);
+        adjust_limits(cx, socket, &mut connection, &mut window, &unread, (calls_open, &mut recent));
         match idle.as_mut().as_pin_mut() {
             Some(sleep) if calls_open == 0 => sleep.poll(cx),
             _ => Poll::Pending,
@@ -193,19 +196,23 @@ fn adjust_limits(
     connection: &mut h2::server::Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
     window: &mut StreamWindow,
     unread: &Unread,
-    calls_open: usize,
+    (calls_open, recent): (usize, &mut RecentCalls),
 ) {
     let is_wide = window.is_wide(cx, || !unread.is_crowded());
     let size_bytes = unread.next_window_bytes(window.size_bytes(), is_wide);
-    let (is_in_large_message, load) =
-        (window.is_reading_large_message() || unread.awaits_request(), unread.load(calls_open));
-    let (has_new_limit, needs_probe) = socket.with_filter(|filter| {
-        (
-            filter.call_limit.update(load, || unread.waiting_calls_max(load)),
-            filter.window.as_mut().is_some_and(|window| window.poll_silence(cx, is_in_large_message)),
-        )
+    let is_in_large_message = window.is_reading_large_message() || unread.awaits_request();
+    let needs_frame = socket.with_filter(|filter| {
+        // A peer's connection has neither a window nor a call limit.
+        let Some(window) = &mut filter.window else { return false };
+        let load =
+            Load { recent: recent.count(Instant::now(), window.round_trip()), ..unread.load(calls_open) };
+        let has_new_limit = filter.call_limit.update(load, || unread.waiting_calls_max(load));
+        if filter.call_limit.depends_on_recent_calls() {
+            recent.wake_at_period_end(cx);
+        }
+        window.poll_silence(cx, is_in_large_message) || has_new_limit
     });
-    if window.resize(connection, size_bytes, has_new_limit || needs_probe) {
+    if window.resize(connection, size_bytes, needs_frame) {
         socket.with_filter(|filter| filter.window.iter_mut().for_each(ConnectionWindow::note_settings));
         cx.waker().wake_by_ref();
     }

@@ -159,6 +159,7 @@ impl Unread {
         Load {
             waiting: self.waiting_calls(),
             others: calls_open.saturating_sub(self.waiting_calls()),
+            recent: 0,
             shares,
         }
     }

@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::network::Relay;
 use detcd_testkit::raw::{Connection, PUT, RANGE, WATCH, connect_to, framed, framed_bytes, head};
 use detcd_testkit::{Cluster, PATIENCE, Process, eventually, local_range, put};
 use flate2::write::GzEncoder;
@@ -228,6 +229,24 @@ async fn idle_connections_share_the_call_limit_and_a_busy_one_gets_more() {
         watches.push(timeout(PATIENCE, connections[0].begin(head(WATCH))).await.expect("the limit rises"));
     }
     connections[0].still_serves().await;
+}
+
+/// The member answers these reads at once, so it never has many of them open.
+#[tokio::test(flavor = "multi_thread")]
+async fn call_limit_rises_for_a_distant_reader_and_falls_when_it_is_idle() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let mut idle = join_all((0..100).map(|_| Connection::to(&cluster.members[0]))).await;
+    join_all(idle.iter_mut().map(Connection::still_serves)).await;
+    let relay = Relay::to(&cluster.members[0].client_url, Duration::from_millis(100)).await;
+    let mut distant = connect_to(&relay.url).await;
+    distant.still_serves().await;
+    let read = async |mut connection: Connection| {
+        assert_eq!(connection.call(head(RANGE), framed(&local_range("key/"))).await.code(), Some(0));
+        connection.calls_max()
+    };
+    let limits = join_all((0..1000).map(|_| read(distant.clone()))).await;
+    assert!(limits.iter().any(|limit| (200..10_000).contains(limit)), "{limits:?}");
+    eventually("an equal share again", async || (distant.calls_max() < 80).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
