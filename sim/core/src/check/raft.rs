@@ -64,7 +64,7 @@ impl Raft {
         self.with(|inner| inner.founders = cluster.members.keys().copied().collect());
     }
 
-    /// Records the membership that a process starts with. After a repair, it comes from a peer.
+    /// Records the membership that a process starts with, which it may have fetched from a peer.
     pub(super) fn starts_with(&self, name: &str, members: &[Member]) {
         self.with(|inner| inner.note_voters(name, members));
     }

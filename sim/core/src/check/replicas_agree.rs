@@ -280,10 +280,8 @@ impl Observer for MemberObserver {
         if last.is_none() {
             if self.directory.is_some_and(|directory| directory.is_damaged) {
                 self.agreement.raft().forget_candidacies(self.id, &self.member, status.term);
-                self.agreement
-                    .raft()
-                    .starts_with(&self.member, self.agreement.membership().at(status.applied));
             }
+            self.agreement.raft().starts_with(&self.member, self.agreement.membership().at(status.applied));
             // This must precede the check of the loop iteration, in which a sole voter may already lead and
             // accept commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
