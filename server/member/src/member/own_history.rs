@@ -8,14 +8,18 @@ use detcd_engine::probe;
 use detcd_engine::wal::repair::Fragments;
 use std::path::Path;
 
-/// Parts of one committed history, ordered by last index. Empty if every file is corrupt.
 #[derive(Debug, Default)]
-pub(super) struct OwnHistory(Vec<History>);
+pub(super) struct OwnHistory {
+    /// What each file shows of the committed history, ordered by last index. Empty if every file is corrupt.
+    parts: Vec<History>,
+    /// The part from the intact records of the WAL.
+    logged: Option<History>,
+}
 
 impl OwnHistory {
     pub(super) fn of(Recovered { state, log, .. }: &Recovered) -> OwnHistory {
         let committed = log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit);
-        OwnHistory(vec![state.history().clone().followed_by(committed)])
+        OwnHistory { parts: vec![state.history().clone().followed_by(committed)], logged: None }
     }
 
     /// Reconstructs the history from the intact parts of corrupt files.
@@ -32,26 +36,27 @@ impl OwnHistory {
         // If a manifest's history is corrupt, only its index and term are known. An older manifest may supply
         // the ID of that term.
         let identified = parts.iter().rev().map(|part| part.identified_by(&parts)).collect::<Vec<_>>();
-        let mut parts = Vec::from_iter(identified.into_iter().chain(log.committed(&parts)));
+        let logged = log.committed(&parts);
+        let mut parts = Vec::from_iter(identified.into_iter().chain(logged.clone()));
         parts.sort_by_key(History::last_index);
-        OwnHistory(parts)
+        OwnHistory { parts, logged }
     }
 
     pub(super) fn last_index(&self) -> u64 {
-        self.0.last().map_or(0, History::last_index)
+        self.parts.last().map_or(0, History::last_index)
     }
 
+    /// I17: a manifest may be of another history than the WAL, so the WAL decides whether there is a fork. If it cannot, the
+    /// newest part does.
     pub(super) fn compare(&self, other: &History) -> Relation {
-        let relations = || self.0.iter().map(|part| part.compare(other));
-        let fork = relations().find(|relation| relation.fork_index().is_some());
-        match (relations().next_back(), fork) {
-            // The last part covers the others and matches, so the mismatch comes from a stray manifest that
-            // does not belong to this member's log.
-            (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => {
-                probe!("stray_manifest_met_in_repair");
-                Relation::Unknown
-            }
-            (last, fork) => fork.or(last).unwrap_or(Relation::Unknown),
+        let relations = || self.parts.iter().map(|part| part.compare(other));
+        let newest = relations().next_back().unwrap_or(Relation::Unknown);
+        let Some(fork) = relations().find(|relation| relation.fork_index().is_some()) else { return newest };
+        let logged = self.logged.as_ref().map(|logged| logged.compare(other));
+        if logged.filter(|relation| *relation != Relation::Unknown).unwrap_or(newest) == Relation::Prefix {
+            probe!("stray_manifest_met_in_repair");
+            return Relation::Unknown;
         }
+        fork
     }
 }
