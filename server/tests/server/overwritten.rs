@@ -149,15 +149,21 @@ async fn two_histories_that_the_wal_cannot_tell_apart_are_refused() {
     let common = back_up(member, "common").await;
     let (wal, snap) = (member.data_dir.join("member/wal"), member.data_dir.join("member/snap"));
     let (first, mut backups) = (wal.join(&files(&wal, ".wal")[0]), Vec::new());
-    for (name, count) in [("longer", 60), ("shorter", 30)] {
+    for (name, extra_count) in [("longer", 100), ("shorter", 0)] {
         wipe(member);
         copy(&common, &member.data_dir);
         member.start();
         write(member, "other").await;
-        for _ in 0..count {
-            member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
+        let put_large = async || member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
+        // Two checkpoints must cover the segment, and the number of writes that this takes depends on their timing.
+        eventually("the removal of the segment with the epoch's ID", async || {
+            put_large().await;
+            (!first.exists()).then_some(())
+        })
+        .await;
+        for _ in 0..extra_count {
+            put_large().await;
         }
-        eventually("the segment with the epoch's ID to go", async || (!first.exists()).then_some(())).await;
         backups.push(back_up(member, name).await);
     }
     copy(&backups[0].join("."), &member.data_dir);
