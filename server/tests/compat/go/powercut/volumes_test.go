@@ -49,9 +49,10 @@ func (r *rig) fill(t *testing.T) {
 
 // TestFullVolume follows docs/maintenance.md, "Full disk".
 func TestFullVolume(t *testing.T) {
-	// With large values, the member's files have the 128 MiB that the manual requires for a delete to help. With small ones,
-	// its WAL segment and its write buffer still have room when the volume fills up, so it accepts further puts.
-	const values, small, large = 80, 256 << 10, 1 << 20
+	// With large values, the WAL has the two segments that the manual requires for a delete to help: the second begins at about
+	// 65 MiB, and the checkpoint at 80 MiB removes the first. With small values, the segment and the write buffer still have room
+	// when the volume fills up, so the member accepts further puts.
+	const values, small, large = 72, 256 << 10, 1 << 20
 	// full returns a member that rejects puts because something else has filled its volumes, and that has restarted after each end.
 	full := func(t *testing.T, r *rig, c config, valueBytes int, ends ...func(member)) member {
 		m, expected := c.serve(t)
@@ -104,6 +105,9 @@ func TestFullVolume(t *testing.T) {
 		onEachFileSystem(t, "delete"+layout.suffix, func(t *testing.T, r *rig) {
 			c := onVolumes(t, r, layout.hasWALDir)
 			m := full(t, r, c, large, member.Kill)
+			segments, err := filepath.Glob(c.dir + "/member/wal/*.wal")
+			require.NoError(t, err)
+			require.Len(t, segments, 2)
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			deleted, err := m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
