@@ -34,8 +34,11 @@ fn for_each_file(dir: &Path, visit: &mut impl FnMut(&File)) -> io::Result<()> {
         let path = entry?.path();
         let result = if path.is_dir() {
             for_each_file(&path, visit)
-        } else {
+        } else if path.is_file() {
             File::open(&path).map(|file| visit(&file))
+        } else {
+            // `member/snap/db` is a socket, which cannot be opened.
+            Ok(())
         };
         // The member may have deleted the entry since it was listed.
         result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
