@@ -312,6 +312,8 @@ task_lint_code() {
   check "clippy" with_every_feature clippy --all-targets -- -Dwarnings
   check "rustdoc" build_rustdoc
   check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
+  # A build of the whole workspace unifies features, which hides one that a crate does not request.
+  check "the simulator without the other crates' features" cargo check -p detcd-sim
   check "go vet" env GOGC=400 .ci/lint-scripts vet
 }
 

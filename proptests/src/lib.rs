@@ -1,9 +1,7 @@
-//! Each module of the engine against the plainest model of it.
+//! Property tests that compare each module of the engine with a simple model.
 //!
-//! `reference` says what is right and knows nothing of the engine; `strategies` thinks up what could go wrong;
-//! `translate` takes the one's words into the other's. What holds them against each other is in `tests/modules`.
-//!
-//! The simulator takes `reference` alone (`default-features = false`).
+//! `reference` has the models, which do not depend on the engine. `strategies` generates requests, and `translate` converts
+//! between the types of the models and those of the engine. The tests are in `tests/modules`.
 
 pub mod reference;
 #[cfg(feature = "strategies")]
