@@ -53,6 +53,9 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
+/// The inventory is optional, so a stalled disk is closed without it.
+const INVENTORY_TIMEOUT_MS: u64 = 5000;
+
 /// A member's configuration.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
@@ -205,6 +208,17 @@ impl Member {
         {
             // Not fatal, because the peers will report the removal again at the next start.
             tracing::warn!(%error, "failed to record this member's removal in the data directory");
+        }
+        let written = tokio::select! {
+            biased;
+            written = self.data_dir.write_inventory() => written.map_err(|error| error.to_string()),
+            () = self.clock.sleep_until(self.clock.now().plus_ms(INVENTORY_TIMEOUT_MS)) => Err("the disk is stalled".to_owned()),
+        };
+        if let Err(error) = written {
+            tracing::warn!(
+                error,
+                "failed to write the inventory; restore a copy of this data directory only into an empty one"
+            );
         }
         self.data_dir
     }

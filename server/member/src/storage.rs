@@ -8,6 +8,7 @@ pub(crate) mod checkpoint;
 pub mod data_dir;
 #[doc(hidden)]
 pub mod downgrade;
+pub(crate) mod inventory;
 pub(crate) mod markers;
 pub(crate) mod pending_reads;
 pub(crate) mod set_aside;

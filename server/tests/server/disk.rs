@@ -8,6 +8,7 @@ mod failures;
 mod follower;
 mod identity;
 mod long_wal;
+mod overwritten;
 mod ready;
 mod real;
 pub(crate) mod recovery;

@@ -4,6 +4,7 @@ use crate::disk::files;
 use crate::histories::keys;
 use crate::on_call::run;
 use crate::recover::{replaced, wipe, write};
+use crate::releases::fixture;
 use crate::volumes::{KEYS, copy, fill};
 use detcd_testkit::{Cluster, Process, detcd, eventually, put};
 use std::fs;
@@ -19,6 +20,11 @@ async fn back_up(member: &mut Process, name: &str) -> PathBuf {
     let backup = member.data_dir.with_extension(name);
     copy(&member.data_dir, &backup);
     backup
+}
+
+/// Releases before 0.1.2 write none.
+fn remove_inventory(data_dir: &Path) {
+    fs::remove_file(data_dir.join("member/inventory")).unwrap();
 }
 
 /// Two starts must find this many keys.
@@ -63,6 +69,23 @@ async fn older_copy_starts_and_newer_checkpoint_is_set_aside() {
         member.start();
         assert_eq!(keys(member).await, KEYS + 1, "crashed {has_crashed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_copy_starts_after_the_wal_has_moved_to_another_segment() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    fill(member).await;
+    let backup = back_up(member, "older").await;
+    member.start();
+    write(member, "k-later").await;
+    while !member.data_dir.join("member/wal/0000000000000002.wal").exists() {
+        member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
+    }
+    stop(member).await;
+    write_over(member, &backup, KEYS).await;
+    let [kept] = &replaced(member)[..] else { panic!("{}", member.log()) };
+    assert!(kept.join("member/wal/0000000000000002.wal").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,6 +157,7 @@ async fn repair_sets_aside_segments_of_another_copy() {
     cluster.members[..2].iter_mut().for_each(wipe);
     for (member, backup) in cluster.members.iter_mut().zip(&backups) {
         copy(&backup.join("."), &member.data_dir);
+        remove_inventory(&member.data_dir);
         member.start();
     }
     let member = &cluster.members[2];
@@ -143,7 +167,7 @@ async fn repair_sets_aside_segments_of_another_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_histories_that_the_wal_cannot_tell_apart_are_refused() {
+async fn two_histories_that_the_wal_cannot_tell_apart_need_the_inventory() {
     let mut cluster = Cluster::alone(&["--snapshot-count=5"]).await;
     let member = &mut cluster.members[0];
     let common = back_up(member, "common").await;
@@ -167,9 +191,24 @@ async fn two_histories_that_the_wal_cannot_tell_apart_are_refused() {
         backups.push(back_up(member, name).await);
     }
     copy(&backups[0].join("."), &member.data_dir);
+    remove_inventory(&member.data_dir);
     let manifests = files(&snap, ".snap");
     member.start();
     assert!(!member.ended().await.success());
     assert!(member.log().contains("restore one copy into an empty directory"), "{}", member.log());
     assert_eq!(files(&snap, ".snap"), manifests);
+    write_over(member, &backups[0], 0).await;
+    assert_eq!(replaced(member).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recorded_inventory_identifies_a_stray_segment() {
+    let (recorded, mut cluster) = (fixture("format-5"), Cluster::of(1, &[]));
+    let member = &mut cluster.members[0];
+    fs::rename(recorded.path().join("stopped/m1"), &member.data_dir).unwrap();
+    let wal = member.data_dir.join("member/wal");
+    fs::copy(wal.join("0000000000000001.wal"), wal.join("0000000000000003.wal")).unwrap();
+    member.start();
+    member.ready().await;
+    assert_eq!((files(&wal, ".wal").len(), replaced(member).len()), (1, 1));
 }

@@ -5,7 +5,7 @@ use super::foreign::Foreign;
 use super::initialize::{Opening, lock, wal_config};
 use super::read_files::ReadFiles;
 use super::refetch::Refetch;
-use super::repair_files::{read_or_repair, set_aside};
+use super::repair_files::{RESTORE_INTO_EMPTY_DIR, read_or_repair, set_aside};
 use super::start_error::StartError;
 use super::{Deps, survivor};
 use crate::disk::DiskError;
@@ -82,10 +82,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let ReadFiles { name, damaged, foreign, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     rename_damaged(&files, damaged, name).await?;
     remove_unrecorded(&files, (&data_dir, &meta), (name, &wal), (&foreign, &pending)).await?;
-    wal.remove_skipped().await?;
-    wal.remove_later_stops().await?;
-    // A power loss can undo recent removals, so repeat them.
-    let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
+    let covered = remove_obsolete(&files, &mut wal, name).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
     let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
     store.reserve.size_for(&recovered.state.view()).await?;
@@ -123,6 +120,16 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     })
 }
 
+/// Returns the index of the oldest snapshot that is kept.
+async fn remove_obsolete(files: &Refetch<'_>, wal: &mut Wal, loaded: SnapshotName) -> Result<u64, DiskError> {
+    wal.remove_skipped().await?;
+    wal.remove_later_stops().await?;
+    // A power loss can undo recent removals, so repeat them.
+    let covered = snapshot_file::keep_two(&**files.disk, files.snap, loaded.index).await?;
+    files.store.collect_ambiguous().await?;
+    Ok(covered)
+}
+
 async fn rename_damaged(
     files: &Refetch<'_>,
     damaged: Vec<SnapshotName>,
@@ -152,8 +159,8 @@ async fn remove_unrecorded(
     if names.iter().any(|name| !pending.contains(name)) || foreign.may_have_more && wal.has_later_stops() {
         let paths = Vec::from_iter(names.iter().map(|name| name.path(files.snap)));
         tracing::warn!(unrecorded = ?paths, "copying this member's files, because its snapshots may not all belong to its WAL");
-        let remedy = "restore one copy of the data directory into an empty directory";
-        set_aside(files, &OldFiles::list(disk, &data_dir.member()).await?, meta.boot, remedy).await?;
+        set_aside(files, &OldFiles::list(disk, &data_dir.member()).await?, meta.boot, RESTORE_INTO_EMPTY_DIR)
+            .await?;
     }
     snapshot_file::remove_unrecorded(disk, files.snap, &names).await
 }

@@ -4,6 +4,7 @@
 //! <data-dir>/             locked while a member runs
 //!   member/meta           text, described below; replaced on every start (the boot count)
 //!   member/removed        empty; exists once the member was removed from its cluster
+//!   member/inventory      text; see `inventory`
 //!   member/conflict, …    empty; see `markers`
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
@@ -255,6 +256,10 @@ impl DataDir {
 
     pub(crate) fn member(&self) -> PathBuf {
         self.dir.join("member")
+    }
+
+    pub(crate) async fn write_inventory(&self) -> Result<(), DiskError> {
+        super::inventory::write(&*self.disk, &self.member()).await
     }
 
     pub(crate) async fn markers(&self) -> Result<Markers, DiskError> {

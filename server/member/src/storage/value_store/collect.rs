@@ -4,7 +4,7 @@ use super::{Kind, ValueStore, lock};
 use crate::disk::{Context, DiskError, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::storage::{FileList, named_files};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -39,30 +39,66 @@ impl ValueStore {
         if unused.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let mut named = BTreeSet::new();
-        let names = self.disk.list(&self.snap_dir).await.context("list", &self.snap_dir)?;
-        for name in names.iter().filter(|name| name.ends_with(".snap")) {
-            let Some(files) = self.named_by(&self.snap_dir.join(name)).await? else { return Ok(None) };
-            named.extend(files.values.iter().map(|(number, _)| *number).chain(files.runs));
-        }
-        let (kept, obsolete): (Vec<u64>, Vec<u64>) = unused.iter().partition(|number| named.contains(number));
+        let Some(named) = self.named().await? else { return Ok(None) };
+        let (kept, obsolete): (Vec<u64>, Vec<u64>) =
+            unused.iter().partition(|number| named.contains_key(number));
         if !obsolete.is_empty() {
-            // Make manifest removals durable first. Otherwise a crash could restore a manifest whose files
-            // are deleted.
-            self.disk.sync_dir(&self.snap_dir).await.context("sync", &self.snap_dir)?;
+            self.sync_manifest_removals().await?;
         }
         for number in obsolete {
             let Some(kind) = lock(&self.registry).remove(number) else { continue };
-            let path = self.dir.path(number, kind);
-            probe!("obsolete_file_deleted");
-            self.disk.remove(&path).await.context("remove", &path)?;
-            let companion = match kind {
-                Kind::Run => self.dir.parity_path(number),
-                Kind::Values => self.dir.receipt_path(number),
-            };
-            self.disk.remove(&companion).await.context("remove", &companion)?;
+            self.delete(number, kind).await?;
         }
         Ok(Some(kept))
+    }
+
+    /// Two copies of a data directory may have given one number to a value file and to an index run. Deletes
+    /// the one that the manifests do not name. Call it once they are all of one copy.
+    pub(crate) async fn collect_ambiguous(&self) -> Result<(), DiskError> {
+        let numbers = std::mem::take(&mut lock(&self.registry).ambiguous);
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        let Some(named) = self.named().await? else { return Ok(()) };
+        self.sync_manifest_removals().await?;
+        for number in numbers {
+            for kind in [Kind::Values, Kind::Run] {
+                if named.get(&number) == Some(&kind) {
+                    lock(&self.registry).set_kind(number, kind);
+                } else {
+                    self.delete(number, kind).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Without this, a crash could restore a manifest whose files are deleted.
+    async fn sync_manifest_removals(&self) -> Result<(), DiskError> {
+        self.disk.sync_dir(&self.snap_dir).await.context("sync", &self.snap_dir)
+    }
+
+    async fn delete(&self, number: u64, kind: Kind) -> Result<(), DiskError> {
+        let path = self.dir.path(number, kind);
+        probe!("obsolete_file_deleted");
+        self.disk.remove(&path).await.context("remove", &path)?;
+        let companion = match kind {
+            Kind::Run => self.dir.parity_path(number),
+            Kind::Values => self.dir.receipt_path(number),
+        };
+        self.disk.remove(&companion).await.context("remove", &companion)
+    }
+
+    /// Returns the files that any manifest names, or `None` if one is corrupt. The newest decides a file's kind.
+    async fn named(&self) -> Result<Option<BTreeMap<u64, Kind>>, DiskError> {
+        let mut named = BTreeMap::new();
+        let names = self.disk.list(&self.snap_dir).await.context("list", &self.snap_dir)?;
+        for name in names.iter().filter(|name| name.ends_with(".snap")) {
+            let Some(files) = self.named_by(&self.snap_dir.join(name)).await? else { return Ok(None) };
+            named.extend(files.values.iter().map(|(number, _)| (*number, Kind::Values)));
+            named.extend(files.runs.iter().map(|number| (*number, Kind::Run)));
+        }
+        Ok(Some(named))
     }
 
     /// Returns the files that a manifest names, or `None` if it is corrupt.

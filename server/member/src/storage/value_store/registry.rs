@@ -37,6 +37,8 @@ impl Entry {
 pub(super) struct Registry {
     next_number: u64,
     files: BTreeMap<u64, Entry>,
+    /// The numbers that files of both kinds had at startup.
+    pub(super) ambiguous: Vec<u64>,
     /// The size of the values in the last checkpoint, and its maximum since the last time that no file was
     /// pinned.
     current_bytes: u64,
@@ -54,7 +56,12 @@ impl Registry {
     /// Creates a registry of the files found at startup.
     pub(super) fn of(found: impl Iterator<Item = (u64, Kind)>) -> Registry {
         let mut registry = Registry { next_number: 1, ..Registry::default() };
-        found.for_each(|(number, kind)| drop(registry.pin(number, kind)));
+        for (number, kind) in found {
+            if registry.kind(number).is_some_and(|other| other != kind) {
+                registry.ambiguous.push(number);
+            }
+            registry.pin(number, kind);
+        }
         registry
     }
 
@@ -75,6 +82,10 @@ impl Registry {
 
     pub(super) fn kind(&self, number: u64) -> Option<Kind> {
         self.files.get(&number).map(|entry| entry.kind)
+    }
+
+    pub(super) fn set_kind(&mut self, number: u64, kind: Kind) {
+        self.files.entry(number).and_modify(|entry| entry.kind = kind);
     }
 
     pub(super) fn remove(&mut self, number: u64) -> Option<Kind> {

@@ -9,10 +9,11 @@
 //!   There are several only if one copy of the directory was written over another. The WAL may then be that
 //!   of either copy, so the earliest marker counts.
 
+use super::recover::{Added, read};
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
-use detcd_engine::wal::{CLOSING_BYTES, WalError};
+use detcd_engine::wal::{CLOSING_BYTES, ExpectedSegment, LogReplay, WalError};
 use futures_util::{FutureExt, TryFutureExt};
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ fn path(config: &WalConfig, number: u64) -> PathBuf {
     config.dir.with_file_name(format!("{PREFIX}{number:016x}"))
 }
 
-fn dir(config: &WalConfig) -> &Path {
+pub(super) fn dir(config: &WalConfig) -> &Path {
     config.dir.parent().unwrap_or(&config.dir)
 }
 
@@ -73,6 +74,20 @@ impl Markers {
             cause: WalError::Corrupt { offset, problem, proof },
         })
     }
+}
+
+pub(crate) fn is_marker(name: &str) -> bool {
+    name.starts_with(PREFIX) || name.starts_with(STOPPED_PREFIX)
+}
+
+/// Whether the segment that the stop marker among `names` refers to is intact, and ends at that marker.
+pub(crate) async fn ends_at_stop(disk: &dyn Disk, config: &WalConfig, names: &[String]) -> bool {
+    let Some((number, offset)) = stops(names).max() else { return false };
+    let WalConfig { cluster, member, incarnation, .. } = *config;
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
+    let read = read(disk, &path, expected, false, &mut added).await;
+    read.is_ok_and(|(contents, _)| contents.end_offset == offset + CLOSING_BYTES)
 }
 
 /// Returns an error if the newest segment is missing.

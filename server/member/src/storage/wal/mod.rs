@@ -16,7 +16,7 @@ mod reread;
 mod zero_ahead;
 
 pub(crate) use catch_up::WalReader;
-pub(crate) use marker::{Markers, missing_end};
+pub(crate) use marker::{Markers, ends_at_stop, is_marker, missing_end};
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
 pub(crate) use replace::{

@@ -1,6 +1,6 @@
 //! Reads the intact parts of a corrupt WAL, and replaces it.
 
-use super::marker::{Markers, missing_end};
+use super::marker::{self, Markers, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
 use super::{
     FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, header, list_segments, make_file,
@@ -8,6 +8,7 @@ use super::{
 };
 use crate::disk::{Context, Disk, DiskError, read_around_errors};
 use crate::storage::data_dir::Meta;
+use crate::storage::inventory;
 use detcd_engine::raft::{HardState, LogRecord};
 use detcd_engine::wal::repair::{self, Fragments, Suffix};
 use detcd_engine::wal::{
@@ -142,6 +143,7 @@ pub(crate) async fn replace(
 ) -> Result<(), DiskError> {
     let numbers = list_segments(disk, config).await?;
     let newest = numbers.iter().copied().fold(Markers::read(disk, config).await?.newest_segment(), u64::max);
+    inventory::remove(disk, marker::dir(config)).await?;
     write_segment(disk, config, newest.saturating_add(2), log).await?;
     for path in numbers.into_iter().map(|number| segment_path(&config.dir, number)) {
         match old {

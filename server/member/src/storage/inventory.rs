@@ -1,0 +1,64 @@
+//! `member/inventory`: the files that held the member's history when it last stopped.
+//!
+//! A copy of a data directory that is written over another replaces only the files of the same name. The
+//! names of segments, manifests and WAL markers change as a member runs, so those of both copies remain, and
+//! nothing in them shows which copy came last. The inventory and `member/meta` have fixed names, so they do.
+//!
+//! The file has one path per line, and then the text of `member/meta`. Each start changes that text, which
+//! invalidates the inventory, and so does a torn write. It therefore needs no sync.
+
+use super::wal::{self, WalConfig};
+use crate::disk::{Context, Disk, DiskError, read_all};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+const NAME: &str = "inventory";
+
+/// The paths relative to `member_dir`.
+async fn list(disk: &dyn Disk, member_dir: &Path) -> Result<BTreeSet<String>, DiskError> {
+    let mut paths = BTreeSet::from_iter(disk.list(member_dir).await.context("list", member_dir)?);
+    paths.retain(|name| wal::is_marker(name));
+    for part in ["snap", "wal"] {
+        let (dir, extension) = (member_dir.join(part), format!(".{part}"));
+        let names = disk.list(&dir).await.context("list", &dir)?;
+        paths.extend(
+            names.iter().filter(|name| name.ends_with(&extension)).map(|name| format!("{part}/{name}")),
+        );
+    }
+    Ok(paths)
+}
+
+/// Call it once the member has stopped changing its files.
+pub(crate) async fn write(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    let mut text =
+        String::from_iter(list(disk, member_dir).await?.into_iter().map(|path| path + "\n")).into_bytes();
+    text.extend(read_all(disk, &member_dir.join("meta")).await?);
+    let path = member_dir.join(NAME);
+    disk.create(&path).await.context("create", &path)?.write_at(0, text).await.context("write", &path)
+}
+
+/// Call it before the WAL is replaced without a start.
+pub(super) async fn remove(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    remove_files(disk, &[member_dir.join(NAME)]).await
+}
+
+pub(crate) async fn remove_files(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), DiskError> {
+    for path in paths {
+        let dir = path.parent().unwrap_or(path);
+        disk.remove(path).await.context("remove", path)?;
+        disk.sync_dir(dir).await.context("sync", dir)?;
+    }
+    Ok(())
+}
+
+/// I34: the files of another copy, with the segments last. `None` unless there are some, and the copy that wrote
+/// the inventory is complete and unchanged.
+pub(crate) async fn other_copy(disk: &dyn Disk, member_dir: &Path, wal: &WalConfig) -> Option<Vec<PathBuf>> {
+    let text = read_all(disk, &member_dir.join(NAME)).await.ok()?;
+    let meta = read_all(disk, &member_dir.join("meta")).await.ok()?;
+    let own = str::from_utf8(text.strip_suffix(&meta[..])?).ok()?.lines().map(str::to_owned);
+    let (own, found) = (BTreeSet::from_iter(own), list(disk, member_dir).await.ok()?);
+    let others = Vec::from_iter(found.difference(&own).map(|path| member_dir.join(path)));
+    (own.is_subset(&found) && !others.is_empty() && wal::ends_at_stop(disk, wal, &Vec::from_iter(own)).await)
+        .then_some(others)
+}
