@@ -49,11 +49,13 @@ pub struct Plan {
 /// disk snapshots.
 fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<PlannedFault> {
     let first = faults.iter().find_map(|planned| match planned.fault {
-        Fault::Forget { member, loss: Loss::OldImage, span_ms, .. } => Some((planned.at_ms, member, span_ms)),
+        Fault::Forget { member, loss: loss @ (Loss::OldImage | Loss::OldCopy), span_ms, .. } => {
+            Some((planned.at_ms, member, loss, span_ms))
+        }
         _ => None,
     });
-    let Some((at_ms, first, span_ms)) = first else { return Vec::new() };
-    let forget = |member| Fault::Forget { member, loss: Loss::OldImage, span_ms, outage: None };
+    let Some((at_ms, first, loss, span_ms)) = first else { return Vec::new() };
+    let forget = |member| Fault::Forget { member, loss, span_ms, outage: None };
     (0..members)
         .filter(|member| *member != first)
         .map(|member| PlannedFault { at_ms, fault: forget(member) })

@@ -85,7 +85,12 @@ impl Cluster {
         if !self.begin_accident(place, Accident::Busy) {
             return;
         }
-        let (machine, image) = (self.machine(place), self.machine(place).image());
+        let machine = self.machine(place);
+        let is_copy = loss == Loss::OldCopy && self.stop_cleanly(place).await;
+        let mut image = if is_copy { machine.copy() } else { machine.image() };
+        if loss == Loss::OldCopy {
+            self.start(place);
+        }
         let delay = Duration::from_millis(outage.as_ref().map_or(0, |outage| outage.after_ms));
         let lagging = outage.iter().flat_map(|outage| outage.lagging.iter().copied());
         for (from, to) in lagging.flat_map(|to| (0..self.size()).map(move |from| (from, to))) {
@@ -102,8 +107,11 @@ impl Cluster {
         sleep(span).await;
         let has_forgotten = match loss {
             _ if machine.have_faults_ended() => false,
-            Loss::OldImage => {
+            Loss::OldImage | Loss::OldCopy => {
                 self.kill(place);
+                if is_copy {
+                    image.write_over(machine.copy());
+                }
                 self.slot(place).displaced = Some(machine.exchange(image));
                 true
             }

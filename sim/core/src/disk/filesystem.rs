@@ -193,6 +193,19 @@ impl SimFilesystem {
         self.sync_dir(path.parent().unwrap_or(Path::new("/")))
     }
 
+    /// Durably adds the files of `other` that this file system does not have.
+    pub(super) fn add_missing(&mut self, mut other: SimFilesystem) -> io::Result<()> {
+        for path in other.durable_files() {
+            if self.find(&path).is_err() {
+                self.create_dir(path.parent().unwrap_or(&path))?;
+                let (from, to) = (other.open(&path)?, self.create(&path)?);
+                std::mem::swap(self.file(to)?, other.file(from)?);
+                path.ancestors().skip(1).try_for_each(|dir| self.sync_dir(dir))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The size of the files that have a name or are open.
     pub(super) fn used_bytes(&self) -> u64 {
         let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
@@ -225,8 +238,13 @@ impl SimFilesystem {
 
     /// Simulates a power failure. The surviving state becomes both live and durable.
     pub(super) fn lose_power(&mut self, stream: &mut Stream) {
-        self.open_files.clear();
         let survival = Survival::draw(stream);
+        self.keep(stream, survival);
+    }
+
+    /// Like `lose_power`, with a chosen `survival`.
+    pub(super) fn keep(&mut self, stream: &mut Stream, survival: Survival) {
+        self.open_files.clear();
         self.persist_moves(|_| survival.keeps(stream));
         self.moves.clear();
         for node in self.nodes.values_mut() {

@@ -1,7 +1,7 @@
 //! Volumes and mounts. An open file stays on its volume, as it does after a mount over its directory.
 
 use super::filesystem::{Inode, SimFilesystem};
-use super::image::{Image, SyncPoint};
+use super::image::{Image, Survival, SyncPoint};
 use super::{Machine, State};
 use crate::check::Promise;
 use crate::random::Stream;
@@ -19,6 +19,14 @@ pub(crate) struct Volume {
     id: VolumeId,
     filesystem: SimFilesystem,
     damaged: Vec<PathBuf>,
+}
+
+impl Volume {
+    /// Adds the files of `other` whose paths this volume does not have.
+    pub(crate) fn write_over(&mut self, other: Volume) {
+        self.filesystem.add_missing(other.filesystem).expect("no path is both a file and a directory");
+        self.damaged.extend(other.damaged);
+    }
 }
 
 #[derive(Debug)]
@@ -94,6 +102,14 @@ impl Machine {
         let State { filesystem, mounts, damaged, .. } = &mut *self.lock();
         let mut filesystem = filesystem.clone();
         filesystem.lose_power(&mut mounts.ids);
+        Volume { id: VolumeId(mounts.ids.any()), filesystem, damaged: damaged.clone() }
+    }
+
+    /// A durable copy of all files, as reads return them now.
+    pub(crate) fn copy(&self) -> Volume {
+        let State { filesystem, mounts, damaged, .. } = &mut *self.lock();
+        let mut filesystem = filesystem.clone();
+        filesystem.keep(&mut mounts.ids, Survival::All);
         Volume { id: VolumeId(mounts.ids.any()), filesystem, damaged: damaged.clone() }
     }
 

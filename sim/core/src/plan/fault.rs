@@ -24,6 +24,8 @@ pub struct Clog {
 pub enum Loss {
     /// Its volume is rolled back.
     OldImage,
+    /// A copy from a clean stop is later written over its files.
+    OldCopy,
     /// After a clean stop, the last records of its WAL are overwritten together with their closing record.
     WalTail {
         /// The number of bytes to overwrite.
@@ -360,7 +362,7 @@ impl Fault {
             Fault::Wipe { .. } => ("wipe", FaultClass::Wipes),
             Fault::Unmount { .. } => ("unmount", FaultClass::Unmounts),
             Fault::Misplace { .. } => ("misplace", FaultClass::Misplacements),
-            Fault::Forget { loss: Loss::OldImage, .. } => ("forget", FaultClass::OldImages),
+            Fault::Forget { loss: Loss::OldImage | Loss::OldCopy, .. } => ("forget", FaultClass::OldImages),
             Fault::Forget { .. } => ("forget", FaultClass::LostWalTails),
             Fault::SendSnapshot { .. } => ("send_snapshot", FaultClass::SentSnapshots),
             Fault::LeaveSnapshot { .. } => ("leave_snapshot", FaultClass::LeftSnapshots),
