@@ -9,6 +9,7 @@ mod initialize;
 pub mod offline;
 mod open;
 mod options;
+mod other_copy;
 mod own_history;
 mod read_files;
 #[doc(hidden)]
@@ -215,10 +216,7 @@ impl Member {
             () = self.clock.sleep_until(self.clock.now().plus_ms(INVENTORY_TIMEOUT_MS)) => Err("the disk is stalled".to_owned()),
         };
         if let Err(error) = written {
-            tracing::warn!(
-                error,
-                "failed to write the inventory; restore a copy of this data directory only into an empty one"
-            );
+            tracing::warn!(error, "{}", crate::storage::inventory::NOT_WRITTEN);
         }
         self.data_dir
     }

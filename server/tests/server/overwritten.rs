@@ -83,9 +83,70 @@ async fn older_copy_starts_after_the_wal_has_moved_to_another_segment() {
         member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
     }
     stop(member).await;
+    copy(&backup.join("."), &member.data_dir);
+    run(detcd().args(["recover", "check", "--", "--data-dir"]).arg(&member.data_dir)).unwrap();
     write_over(member, &backup, KEYS).await;
     let [kept] = &replaced(member)[..] else { panic!("{}", member.log()) };
     assert!(kept.join("member/wal/0000000000000002.wal").exists());
+}
+
+/// Leaves a directory that an older copy was written over, and returns that copy.
+async fn mix(member: &mut Process) -> PathBuf {
+    fill(member).await;
+    let backup = back_up(member, "older").await;
+    member.start();
+    write(member, "k-later").await;
+    stop(member).await;
+    copy(&backup.join("."), &member.data_dir);
+    backup
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvage_and_convert_require_a_start_first() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    let backup = mix(member).await;
+    let commands: [&[&str]; 2] = [&["util", "salvage"], &["convert", "--to-format=4"]];
+    for command in commands {
+        let error = run(detcd().args(command).arg("--data-dir").arg(&member.data_dir)).unwrap_err();
+        assert!(error.contains("start and stop the member once"), "{error}");
+    }
+    write_over(member, &backup, KEYS).await;
+    for command in commands {
+        run(detcd().args(command).arg("--data-dir").arg(&member.data_dir)).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_over_a_new_installation_saves_none_of_its_own_files() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    fill(member).await;
+    member.kv().put(put("large", vec![7; 1_200_000])).await.unwrap();
+    let backup = back_up(member, "used").await;
+    wipe(member);
+    member.start();
+    write(member, "other").await;
+    stop(member).await;
+    write_over(member, &backup, KEYS).await;
+    let [kept] = &replaced(member)[..] else { panic!("{}", member.log()) };
+    assert_eq!(files(&kept.join("member/values"), ".val"), [""; 0]);
+    assert!(!kept.join("member/wal/0000000000000002.wal").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_snapshot_starts_over_the_old_directory() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    let [file, restored] = ["db", "restored"].map(|extension| member.data_dir.with_extension(extension));
+    fill(member).await;
+    run(detcd().args(["ctl", "--endpoints", &member.client_url, "snapshot", "save"]).arg(&file)).unwrap();
+    write(member, "k-later").await;
+    stop(member).await;
+    let peer = format!("--initial-advertise-peer-urls={}", member.peer_url);
+    let flags = ["--name=m1", &peer, &format!("--initial-cluster=m1={}", member.peer_url), "--data-dir"];
+    run(detcd().args(["util", "snapshot", "restore"]).arg(&file).args(flags).arg(&restored)).unwrap();
+    write_over(member, &restored, KEYS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,13 +36,10 @@ pub(super) async fn find(
             foreign.names.push(name);
         } else if log.vouches_for(name.index, name.term) {
             if let Some(index) = own.iter().find_map(|older| older.compare(&history).fork_index()) {
-                let cause = io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!(
-                        "an older snapshot has another history from entry {index} on, so the files are from \
+                let cause = io::Error::other(format!(
+                    "an older snapshot has another history from entry {index} on, so the files are from \
                      different copies of the data directory; restore one copy into an empty directory"
-                    ),
-                );
+                ));
                 return Err(DiskError { operation: "start from", path, cause });
             }
             foreign.may_have_more |= relation == Relation::Unknown;

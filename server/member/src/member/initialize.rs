@@ -10,8 +10,9 @@ use crate::clock::unix_secs;
 use crate::disk::Disk;
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::inventory;
 use crate::storage::value_store::{ValueChunks, ValueStore};
-use crate::storage::wal::{Wal, WalConfig};
+use crate::storage::wal::{self, Wal, WalConfig};
 use detcd_engine::config::Config;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::raft::{HardState, LogRecord};
@@ -125,12 +126,29 @@ pub(super) async fn found(
         (None, Some(first)) => {
             let term_min = if first.is_joining() { 0 } else { recovery_term() };
             let first = &first.clone().with_own_position();
-            first_start(opening, (first, values), term_min, disk, &data_dir, seed).await.map(|_| ())
+            let made = first_start(opening, (first, values), term_min, disk, &data_dir, seed).await;
+            if let Ok(meta) = &made
+                && let Err(error) = record_stop(opening, disk, &data_dir, meta).await
+            {
+                tracing::warn!(%error, "{}", inventory::NOT_WRITTEN);
+            }
+            made.map(drop)
         }
         _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),
     };
     data_dir.release().await;
     made
+}
+
+/// Leaves a new directory as a clean stop would, so that it can be copied over another.
+async fn record_stop(
+    opening: &Opening,
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    meta: &Meta,
+) -> Result<(), StartError> {
+    wal::open(disk, wal_config(opening.wal_segment_bytes, data_dir.wal(), meta), 0).await?.wal.stop().await?;
+    Ok(data_dir.write_inventory().await?)
 }
 
 /// Writes the initial state as a snapshot, and creates a WAL that starts there.

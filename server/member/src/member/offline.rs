@@ -12,8 +12,8 @@ use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{Done, FetchResponse};
 use crate::repair::Peers;
 use crate::storage::data_dir::{DataDir, Meta, fingerprint};
-use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
+use crate::storage::{inventory, snapshot_file};
 use crate::url::Url;
 use detcd_engine::cluster::start::Defect;
 use detcd_engine::config::Config;
@@ -79,6 +79,8 @@ pub struct Summary {
     pub has_conflict: bool,
     /// The directory is a copy that has run at the same time as the original.
     pub is_duplicate: bool,
+    /// The files that the next start removes, because they are left from another copy.
+    pub(super) other_copy: Vec<PathBuf>,
     me: Meta,
     committed: History,
     whole_log: History,
@@ -176,6 +178,8 @@ async fn summarize(
     me: Meta,
 ) -> Result<Summary, StartError> {
     let (snap, wal) = (&data_dir.snap(), &wal_config(opening.wal_segment_bytes, data_dir.wal(), &me));
+    let other_copy = inventory::other_copy(&**disk, &data_dir.member(), wal).await.unwrap_or_default();
+    inventory::remove_files(&**disk, &other_copy).await?;
     let store = &ValueStore::open(disk, snap, opening.limits).await?;
     let peers = &peers(me, opening, deps);
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
@@ -200,6 +204,7 @@ async fn summarize(
         has_lost_entries: matches!(defect, Some(Defect::LostEntries | Defect::Duplicate)),
         is_duplicate: defect == Some(Defect::Duplicate),
         has_conflict: defect == Some(Defect::Conflict) || markers.evidence().is_alarm_due,
+        other_copy,
         me,
         committed,
         whole_log,

@@ -3,9 +3,10 @@
 use super::boot_count::count_boot;
 use super::foreign::Foreign;
 use super::initialize::{Opening, lock, wal_config};
+use super::other_copy::{self, RESTORE_INTO_EMPTY_DIR};
 use super::read_files::ReadFiles;
 use super::refetch::Refetch;
-use super::repair_files::{RESTORE_INTO_EMPTY_DIR, read_or_repair, set_aside};
+use super::repair_files::{read_or_repair, set_aside};
 use super::start_error::StartError;
 use super::{Deps, survivor};
 use crate::disk::DiskError;
@@ -72,6 +73,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         peers: &peers,
         release: opening.engine.release,
     };
+    other_copy::remove(&files, &data_dir.member(), meta.boot).await?;
     let markers = data_dir.markers().await?;
     let (defect, mut evidence) = (markers.defect(), markers.evidence());
     let (read, is_isolated) =

@@ -133,6 +133,11 @@ impl<'a> Recovery<'a> {
             // Ignore the removal marker (in the overlay only). A member is still a valid source for recovery
             // if it was removed by a quorum recovery on another member.
             disk.remove(&data_dir.join("member/removed")).await?;
+            if let Ok(found) = &self.found {
+                for path in &found.other_copy {
+                    disk.remove(path).await?;
+                }
+            }
             let progress = self.host.progress("checking values");
             let Salvage { losses, repairs, .. } = Salvage::examine(&disk, data_dir, &*progress).await?;
             Ok(losses.keys.len() as u64 + losses.old_versions + repairs.values)

@@ -9,7 +9,6 @@ use super::start_error::StartError;
 use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
 use crate::metrics::Metrics;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
-use crate::storage::inventory;
 use crate::storage::markers::Marker;
 use crate::storage::set_aside::OldFiles;
 use crate::storage::snapshot_file::{self, ReadError};
@@ -18,11 +17,6 @@ use detcd_engine::cluster::start::{self, Defect, Directory, Flags, Refusal, Repa
 use detcd_engine::probe;
 use detcd_engine::wal::WalError;
 use detcd_engine::wal::repair::Fragments;
-use std::io;
-use std::path::Path;
-
-pub(super) const RESTORE_INTO_EMPTY_DIR: &str =
-    "restore one copy of the data directory into an empty directory";
 
 /// Reads the member's files, repairing them if necessary. Also returns whether the member must stay isolated
 /// from its cluster.
@@ -36,12 +30,7 @@ pub(super) async fn read_or_repair(
     if defect == Some(Defect::NeedsState) {
         Marker::Defect(Defect::NeedsState).remove(&**files.disk, &data_dir.member()).await?;
     }
-    let mut read = read_files(opening, files).await;
-    if read.as_ref().is_err_and(is_about_contents)
-        && remove_other_copy(files, &data_dir.member(), meta.boot).await?
-    {
-        read = read_files(opening, files).await;
-    }
+    let read = read_files(opening, files).await;
     let is_corrupt =
         read.as_ref().is_err_and(is_corruption) || has_corrupt_version(files, read.as_ref().err()).await;
     let read = match read {
@@ -59,28 +48,6 @@ pub(super) async fn read_or_repair(
         }
         Some(Start::Refuse(Refusal::Duplicate)) => Err(crate::failure::duplicate(&data_dir.member()).into()),
         other => unreachable!("{other:?} is not about a member's files"),
-    }
-}
-
-/// If one copy of the data directory was written over another, sets aside and removes what is left of that
-/// other one. Returns whether it did.
-async fn remove_other_copy(files: &Refetch<'_>, member_dir: &Path, boot: u32) -> Result<bool, DiskError> {
-    let disk = &**files.disk;
-    let Some(paths) = inventory::other_copy(disk, member_dir, files.wal).await else { return Ok(false) };
-    probe!("overwritten_copy_removed");
-    tracing::warn!(left = ?paths, "a copy was written over this data directory; starting from that copy");
-    set_aside(files, &OldFiles::list(disk, member_dir).await?, boot, RESTORE_INTO_EMPTY_DIR).await?;
-    inventory::remove_files(disk, &paths).await.map(|()| true)
-}
-
-/// Whether the files were read and rejected. An I/O error must not be retried, because a later sync proves
-/// nothing.
-fn is_about_contents(error: &StartError) -> bool {
-    match error {
-        StartError::Disk(error)
-        | StartError::Wal(OpenError::Disk(error))
-        | StartError::Snapshot(ReadError::Disk(error)) => error.cause.kind() == io::ErrorKind::InvalidData,
-        _ => true,
     }
 }
 

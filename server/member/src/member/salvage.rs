@@ -18,6 +18,7 @@ use super::start_error::StartError;
 use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta, fingerprint};
+use crate::storage::inventory;
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::value_store::{OnCorruption, StateError, ValueStore, WINDOW_BYTES};
 use crate::storage::wal::{self, OldSegments, SEGMENT_BYTES, WalConfig};
@@ -192,6 +193,7 @@ impl Salvage {
         if disk.list(&wal.dir).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             return Err(SalvageError::NoWalDir(wal.dir));
         }
+        inventory::require_one_copy(&**disk, &data_dir.member(), &wal).await?;
         let store = ValueStore::open(disk, &snap, Limits::default()).await?;
         let readable = newest_readable(disk, &store, (&snap, &wal), backups.last().map(|last| &last.state));
         let Readable { state, log, corrupt_segment, reindexed } =

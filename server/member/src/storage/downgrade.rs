@@ -6,10 +6,12 @@
 //! state, and the conversion can be repeated.
 
 use super::checkpoint::write_manifest;
-use super::data_dir::{DataDir, DataDirError};
+use super::data_dir::{DataDir, DataDirError, Meta};
+use super::inventory;
 use super::markers::Marker;
 use super::snapshot_file::{self, SnapshotName, SnapshotWriter};
 use super::value_store::{Caching, OnCorruption, StateError, ValueStore, WriteError};
+use super::wal::{SEGMENT_BYTES, WalConfig};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, SnapshotError, Writer};
 use detcd_engine::storage::{Limits, NewIndex, encoded_bytes};
@@ -137,6 +139,10 @@ async fn convert(
             Some(_) => return Err(DowngradeError::Quarantined(dir.to_owned())),
             None => {}
         }
+        let Meta { cluster, member, incarnation, .. } = meta;
+        let wal =
+            WalConfig { dir: data_dir.wal(), cluster, member, incarnation, segment_bytes: SEGMENT_BYTES };
+        inventory::require_one_copy(&**disk, &data_dir.member(), &wal).await?;
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;
         let names = snapshot_file::list(&**disk, &snap).await?;

@@ -10,8 +10,11 @@
 use super::wal::{self, WalConfig};
 use crate::disk::{Context, Disk, DiskError, read_all};
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 
+pub(crate) const NOT_WRITTEN: &str =
+    "failed to write the inventory; restore a copy of this data directory only into an empty one";
 const NAME: &str = "inventory";
 
 /// The paths relative to `member_dir`.
@@ -51,14 +54,33 @@ pub(crate) async fn remove_files(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(
     Ok(())
 }
 
-/// I34: the files of another copy, with the segments last. `None` unless there are some, and the copy that wrote
-/// the inventory is complete and unchanged.
+/// The files of another copy, in the order in which to remove them. `None` unless there are some, and the copy
+/// that wrote the inventory is complete and unchanged.
+///
+/// An unlisted manifest alone proves nothing, because a checkpoint may finish while the member stops.
 pub(crate) async fn other_copy(disk: &dyn Disk, member_dir: &Path, wal: &WalConfig) -> Option<Vec<PathBuf>> {
     let text = read_all(disk, &member_dir.join(NAME)).await.ok()?;
     let meta = read_all(disk, &member_dir.join("meta")).await.ok()?;
     let own = str::from_utf8(text.strip_suffix(&meta[..])?).ok()?.lines().map(str::to_owned);
     let (own, found) = (BTreeSet::from_iter(own), list(disk, member_dir).await.ok()?);
-    let others = Vec::from_iter(found.difference(&own).map(|path| member_dir.join(path)));
-    (own.is_subset(&found) && !others.is_empty() && wal::ends_at_stop(disk, wal, &Vec::from_iter(own)).await)
-        .then_some(others)
+    let (manifests, of_wal): (Vec<_>, Vec<_>) =
+        found.difference(&own).partition(|path| path.starts_with("snap/"));
+    let is_mixed = own.is_subset(&found) && !of_wal.is_empty();
+    let paths = manifests.into_iter().chain(of_wal).map(|path| member_dir.join(path)).collect();
+    (is_mixed && wal::ends_at_stop(disk, wal, &Vec::from_iter(own)).await).then_some(paths)
+}
+
+/// For commands that would take the files of another copy for the member's own.
+pub(crate) async fn require_one_copy(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    wal: &WalConfig,
+) -> Result<(), DiskError> {
+    let Some(paths) = other_copy(disk, member_dir, wal).await else { return Ok(()) };
+    let cause = io::Error::other(format!(
+        "one copy of the data directory was written over another, which left {}; start and stop the member once, \
+         and run the command again",
+        paths[0].display()
+    ));
+    Err(DiskError { operation: "use", path: member_dir.to_owned(), cause })
 }

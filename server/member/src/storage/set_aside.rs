@@ -5,6 +5,7 @@
 //! repair.
 
 use crate::disk::{Context, Disk, DiskError, read_around_errors};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,13 @@ impl OldFiles {
             paths.extend(names.iter().filter(has_data).map(|name| Path::new(part).join(name)));
         }
         Ok(OldFiles { member_dir: member_dir.to_owned(), paths })
+    }
+
+    /// Keeps only `meta` and these files.
+    pub(crate) fn limited_to(mut self, wanted: &[PathBuf]) -> OldFiles {
+        let wanted = BTreeSet::from_iter(wanted);
+        self.paths.retain(|path| path == Path::new("meta") || wanted.contains(&self.member_dir.join(path)));
+        self
     }
 
     /// Copies the files and returns the data directory of the copy. Repeated failed starts make only one

@@ -6,7 +6,7 @@ use detcd_engine::probe;
 use detcd_engine::storage::{FileList, named_files};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The size of the first read of a manifest, which usually covers its header and file list.
 const PREFIX_BYTES: usize = 64 * 1024;
@@ -99,6 +99,19 @@ impl ValueStore {
             named.extend(files.runs.iter().map(|number| (*number, Kind::Run)));
         }
         Ok(Some(named))
+    }
+
+    /// Returns the paths of the files that a manifest may need, which are all if it is corrupt.
+    pub(crate) async fn paths_named_by(&self, manifest: &Path) -> Result<Vec<PathBuf>, DiskError> {
+        let dir = &self.dir;
+        let Some(files) = self.named_by(manifest).await? else {
+            let names = self.disk.list(&dir.0).await.context("list", &dir.0)?;
+            return Ok(names.iter().map(|name| dir.0.join(name)).collect());
+        };
+        let values = files.values.iter().map(|(number, _)| dir.path(*number, Kind::Values));
+        let runs =
+            files.runs.iter().flat_map(|number| [dir.path(*number, Kind::Run), dir.parity_path(*number)]);
+        Ok(values.chain(runs).collect())
     }
 
     /// Returns the files that a manifest names, or `None` if it is corrupt.
