@@ -178,7 +178,7 @@ async fn summarize(
     me: Meta,
 ) -> Result<Summary, StartError> {
     let (snap, wal) = (&data_dir.snap(), &wal_config(opening.wal_segment_bytes, data_dir.wal(), &me));
-    let other_copy = inventory::other_copy(&**disk, &data_dir.member(), wal).await.unwrap_or_default();
+    let other_copy = inventory::other_copy(&**disk, &data_dir.member(), wal).await?;
     inventory::remove_files(&**disk, &other_copy).await?;
     let store = &ValueStore::open(disk, snap, opening.limits).await?;
     let peers = &peers(me, opening, deps);

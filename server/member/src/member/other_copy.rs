@@ -14,7 +14,10 @@ pub(super) const RESTORE_INTO_EMPTY_DIR: &str =
 
 pub(super) async fn remove(files: &Refetch<'_>, member_dir: &Path, boot: u32) -> Result<(), DiskError> {
     let disk = &**files.disk;
-    let Some(paths) = inventory::other_copy(disk, member_dir, files.wal).await else { return Ok(()) };
+    let paths = inventory::other_copy(disk, member_dir, files.wal).await?;
+    if paths.is_empty() {
+        return Ok(());
+    }
     probe!("overwritten_copy_removed");
     tracing::warn!(files = ?paths, "one copy of the data directory was written over another; removing the other's files");
     let mut saved = unmatched_manifests(files, &paths).await?;

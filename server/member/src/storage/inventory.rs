@@ -8,7 +8,7 @@
 //! invalidates the inventory, and so does a torn write. It therefore needs no sync.
 
 use super::wal::{self, WalConfig};
-use crate::disk::{Context, Disk, DiskError, read_all};
+use crate::disk::{Context, Disk, DiskError, is_media_error, read_all};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -54,20 +54,40 @@ pub(crate) async fn remove_files(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(
     Ok(())
 }
 
-/// The files of another copy, in the order in which to remove them. `None` unless there are some, and the copy
-/// that wrote the inventory is complete and unchanged.
-///
-/// An unlisted manifest alone proves nothing, because a checkpoint may finish while the member stops.
-pub(crate) async fn other_copy(disk: &dyn Disk, member_dir: &Path, wal: &WalConfig) -> Option<Vec<PathBuf>> {
-    let text = read_all(disk, &member_dir.join(NAME)).await.ok()?;
-    let meta = read_all(disk, &member_dir.join("meta")).await.ok()?;
-    let own = str::from_utf8(text.strip_suffix(&meta[..])?).ok()?.lines().map(str::to_owned);
-    let (own, found) = (BTreeSet::from_iter(own), list(disk, member_dir).await.ok()?);
+/// The files of another copy, in the order in which to remove them. There are none unless the copy that wrote
+/// the inventory is complete and unchanged.
+pub(crate) async fn other_copy(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    wal: &WalConfig,
+) -> Result<Vec<PathBuf>, DiskError> {
+    match find_other_copy(disk, member_dir, wal).await {
+        Err(error) if error.is_corruption() || is_media_error(&error) => Ok(Vec::new()),
+        found => found,
+    }
+}
+
+async fn find_other_copy(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    wal: &WalConfig,
+) -> Result<Vec<PathBuf>, DiskError> {
+    let text = read_all(disk, &member_dir.join(NAME)).await?;
+    let Some(own) = text.strip_suffix(&read_all(disk, &member_dir.join("meta")).await?[..]) else {
+        return Ok(Vec::new());
+    };
+    let own = BTreeSet::from_iter(String::from_utf8_lossy(own).lines().map(str::to_owned));
+    let found = list(disk, member_dir).await?;
     let (manifests, of_wal): (Vec<_>, Vec<_>) =
         found.difference(&own).partition(|path| path.starts_with("snap/"));
-    let is_mixed = own.is_subset(&found) && !of_wal.is_empty();
-    let paths = manifests.into_iter().chain(of_wal).map(|path| member_dir.join(path)).collect();
-    (is_mixed && wal::ends_at_stop(disk, wal, &Vec::from_iter(own)).await).then_some(paths)
+    // An unlisted manifest alone proves nothing, because a checkpoint may finish while the member stops.
+    if of_wal.is_empty()
+        || !own.is_subset(&found)
+        || !wal::ends_at_stop(disk, wal, &Vec::from_iter(own.clone())).await?
+    {
+        return Ok(Vec::new());
+    }
+    Ok(manifests.into_iter().chain(of_wal).map(|path| member_dir.join(path)).collect())
 }
 
 /// For commands that would take the files of another copy for the member's own.
@@ -76,11 +96,11 @@ pub(crate) async fn require_one_copy(
     member_dir: &Path,
     wal: &WalConfig,
 ) -> Result<(), DiskError> {
-    let Some(paths) = other_copy(disk, member_dir, wal).await else { return Ok(()) };
+    let Some(path) = other_copy(disk, member_dir, wal).await?.pop() else { return Ok(()) };
     let cause = io::Error::other(format!(
         "one copy of the data directory was written over another, which left {}; start and stop the member once, \
          and run the command again",
-        paths[0].display()
+        path.display()
     ));
     Err(DiskError { operation: "use", path: member_dir.to_owned(), cause })
 }

@@ -81,13 +81,19 @@ pub(crate) fn is_marker(name: &str) -> bool {
 }
 
 /// Whether the segment that the stop marker among `names` refers to is intact, and ends at that marker.
-pub(crate) async fn ends_at_stop(disk: &dyn Disk, config: &WalConfig, names: &[String]) -> bool {
-    let Some((number, offset)) = stops(names).max() else { return false };
+pub(crate) async fn ends_at_stop(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    names: &[String],
+) -> Result<bool, DiskError> {
+    let Some((number, offset)) = stops(names).max() else { return Ok(false) };
     let WalConfig { cluster, member, incarnation, .. } = *config;
     let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
     let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
-    let read = read(disk, &path, expected, false, &mut added).await;
-    read.is_ok_and(|(contents, _)| contents.end_offset == offset + CLOSING_BYTES)
+    match read(disk, &path, expected, false, &mut added).await {
+        Err(OpenError::Disk(error)) => Err(error),
+        read => Ok(read.is_ok_and(|(contents, _)| contents.end_offset == offset + CLOSING_BYTES)),
+    }
 }
 
 /// Returns an error if the newest segment is missing.
