@@ -5,7 +5,7 @@
 //! nothing in them shows which copy came last. The inventory and `member/meta` have fixed names, so they do.
 //!
 //! The file has one path per line, and then the text of `member/meta`. Each start changes that text, which
-//! invalidates the inventory, and so does a torn write. It therefore needs no sync.
+//! invalidates the inventory, and so does a torn write.
 
 use super::wal::{self, WalConfig};
 use crate::disk::{Context, Disk, DiskError, is_media_error, read_all};
@@ -37,7 +37,10 @@ pub(crate) async fn write(disk: &dyn Disk, member_dir: &Path) -> Result<(), Disk
         String::from_iter(list(disk, member_dir).await?.into_iter().map(|path| path + "\n")).into_bytes();
     text.extend(read_all(disk, &member_dir.join("meta")).await?);
     let path = member_dir.join(NAME);
-    disk.create(&path).await.context("create", &path)?.write_at(0, text).await.context("write", &path)
+    let file = disk.create(&path).await.context("create", &path)?;
+    file.write_at(0, text).await.context("write", &path)?;
+    file.sync_data().await.context("sync", &path)?;
+    disk.sync_dir(member_dir).await.context("sync", member_dir)
 }
 
 /// Call it before the WAL is replaced without a start.
