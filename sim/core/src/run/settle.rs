@@ -6,7 +6,8 @@ use crate::check::reference_history::ReferenceHistory;
 use crate::check::{Promise, watches};
 use crate::clock::simulated_now;
 use crate::random::{LONGEST_DELAY, MEAN_DELAY};
-use detcd_engine::request::{Request, Response};
+use crate::workload::alarms::ALARM;
+use detcd_engine::request::{AlarmRequest, Request, Response};
 use madsim::time::sleep;
 use std::time::Duration;
 
@@ -137,6 +138,11 @@ impl Run {
         self.until(Promise::Converges, || self.diverging()).await?;
         if self.swarm.has_value_rot() {
             self.until_none_is_damaged().await?;
+        }
+        if self.swarm.raises_alarms {
+            // An activation that timed out may have been applied after the operator's last disarm.
+            self.must_succeed(self.cluster.living()[0], Request::Alarm(AlarmRequest::Deactivate(ALARM)))
+                .await?;
         }
         self.churn_leaders().await?;
         self.leases_end(self.longest_ttl_secs()).await?;
