@@ -33,7 +33,8 @@ pub(super) async fn remove(files: &Refetch<'_>, member_dir: &Path, boot: u32) ->
     inventory::remove_files(disk, &paths).await
 }
 
-/// The manifests among `paths` whose history the newest other manifest does not continue.
+/// The manifests among `paths` whose history the newest other manifest does not continue. They are all
+/// returned if that manifest's files are damaged, because its header then proves nothing.
 async fn unmatched_manifests(files: &Refetch<'_>, paths: &[PathBuf]) -> Result<Vec<PathBuf>, DiskError> {
     let disk = &**files.disk;
     let manifests =
@@ -41,12 +42,18 @@ async fn unmatched_manifests(files: &Refetch<'_>, paths: &[PathBuf]) -> Result<V
     let (others, own): (Vec<_>, Vec<_>) = manifests.partition(|path| paths.contains(path));
     let Some(newest) = own.last() else { return Ok(others) };
     let (own, mut unmatched) = (snapshot_file::try_history(disk, newest).await?, Vec::new());
-    for path in others {
-        let histories = snapshot_file::try_history(disk, &path).await?.zip(own.as_ref());
+    for path in &others {
+        let histories = snapshot_file::try_history(disk, path).await?.zip(own.as_ref());
         if histories.is_none_or(|(other, own)| {
             other.last_index() > own.last_index() || other.compare(own) != Relation::Prefix
         }) {
-            unmatched.push(path);
+            unmatched.push(path.clone());
+        }
+    }
+    if unmatched.len() < others.len() {
+        tracing::info!(manifest = %newest.display(), "verifying the copy's data before older checkpoints are removed");
+        if !files.store.is_intact(newest).await? {
+            return Ok(others);
         }
     }
     Ok(unmatched)

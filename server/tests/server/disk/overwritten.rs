@@ -106,6 +106,40 @@ async fn interrupted_start_loses_neither_copy() {
 }
 
 #[tokio::test]
+async fn ancestor_is_saved_only_if_newer_copy_is_damaged() {
+    let [_, older] = continued(&Tree::new(), 20, u64::MAX - 1).await;
+    let [_, newer] = continued(&older, 60, u64::MAX).await;
+    let has_extension = |path: &Path, wanted: &str| path.extension().is_some_and(|end| end == wanted);
+    let saved = |mixed: Tree| async move {
+        let machine = Machine::with(&mixed);
+        _ = served(&machine).await;
+        let left = machine.left(Kept::All, Kept::All).into_iter();
+        Tree::from_iter(left.filter_map(|(path, bytes)| {
+            let mut parts = path.strip_prefix("/data").ok()?.iter();
+            let is_saved = parts.next()?.to_str()?.starts_with("replaced-boot-");
+            is_saved.then(|| (Path::new("/data").join(PathBuf::from_iter(parts)), bytes))
+        }))
+    };
+    let checkpoint = older.keys().rfind(|path| has_extension(path, "snap")).unwrap();
+    assert!(!saved(written_over(&newer, &older)).await.contains_key(checkpoint));
+    for extension in ["val", "idx"] {
+        let path = newer.keys().rfind(|path| has_extension(path, extension)).unwrap();
+        let mut flipped = newer[path].clone().unwrap();
+        flipped[..64].iter_mut().for_each(|byte| *byte = !*byte);
+        for bytes in [None, Some(Vec::new()), Some(flipped)] {
+            let mut mixed = written_over(&newer, &older);
+            let length = bytes.as_ref().map(Vec::len);
+            match bytes {
+                Some(bytes) => mixed.insert(path.clone(), Some(bytes)),
+                None => mixed.remove(path),
+            };
+            let saved = saved(mixed).await;
+            assert_eq!(saved.get(checkpoint), older.get(checkpoint), "{}, {length:?} bytes", path.display());
+        }
+    }
+}
+
+#[tokio::test]
 async fn incomplete_copy_removes_nothing() {
     let (older, newer) = older_and_newer().await;
     let first = PathBuf::from("/data/member/wal/0000000000000001.wal");

@@ -193,13 +193,33 @@ impl ValueStore {
         snap_dir: &Path,
         manifest: &Path,
     ) -> Result<(SnapshotMeta, State), StateError> {
+        let mut reader = Reader::new();
+        ValueStore::scan(disk, snap_dir, manifest, |piece| reader.push(piece)).await?;
+        Ok(reader.finish()?)
+    }
+
+    /// Whether the state of a manifest and all its values can be read.
+    pub(crate) async fn is_intact(&self, manifest: &Path) -> Result<bool, DiskError> {
+        match ValueStore::scan(&*self.disk, &self.snap_dir, manifest, |_| Ok(())).await {
+            Err(StateError::Disk(error)) if !error.is_corruption() && !is_media_error(&error) => Err(error),
+            scanned => Ok(scanned.is_ok()),
+        }
+    }
+
+    /// Passes the state of a manifest to `push`, as the pieces of a snapshot with inline values.
+    async fn scan(
+        disk: &dyn Disk,
+        snap_dir: &Path,
+        manifest: &Path,
+        mut push: impl FnMut(&[u8]) -> Result<(), SnapshotError>,
+    ) -> Result<(), StateError> {
         let dir = Dir::beside(snap_dir);
         let (reader, files) = read_manifest(disk, manifest).await?;
         let (meta, state) =
             FileReader { disk, dir: &dir, pin: &|number, _| FileId::new(number), damage: None }
                 .read(reader, &files)
                 .await?;
-        let (mut writer, mut reader) = (Writer::new(meta, state.view()), Reader::new());
+        let mut writer = Writer::new(meta, state.view());
         loop {
             let stubs = writer.upcoming().iter_mut().filter(|record| !record.is_loaded());
             let files = Files { disk, dir: &dir, is_urgent: false };
@@ -209,8 +229,8 @@ impl ValueStore {
                 return Err(error.into());
             }
             match writer.next_piece() {
-                Some(piece) => reader.push(&piece)?,
-                None => return Ok(reader.finish()?),
+                Some(piece) => push(&piece)?,
+                None => return Ok(()),
             }
         }
     }
