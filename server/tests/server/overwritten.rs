@@ -90,6 +90,32 @@ async fn older_copy_starts_after_the_wal_has_moved_to_another_segment() {
     assert!(kept.join("member/wal/0000000000000002.wal").exists());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_of_killed_member_starts_over_its_later_directory() {
+    for large_puts in [0, 10] {
+        let mut cluster = Cluster::alone(&[]).await;
+        let member = &mut cluster.members[0];
+        fill(member).await;
+        member.kill();
+        let backup = member.data_dir.with_extension("killed");
+        copy(&member.data_dir, &backup);
+        let inventory = fs::read_to_string(backup.join("member/inventory")).unwrap();
+        assert!(
+            inventory.starts_with("running 0000000000000001-0000000000000001-0000000000000000\n"),
+            "{inventory}"
+        );
+        member.start();
+        write(member, "k-later").await;
+        for _ in 0..large_puts {
+            member.kv().put(put("large", vec![7; 200_000])).await.unwrap();
+        }
+        stop(member).await;
+        write_over(member, &backup, KEYS).await;
+        let [kept] = &replaced(member)[..] else { panic!("{large_puts} puts: {}", member.log()) };
+        assert_eq!(files(&kept.join("member/snap"), ".snap").len(), 1, "{large_puts} puts");
+    }
+}
+
 /// Leaves a directory that an older copy was written over, and returns that copy.
 async fn mix(member: &mut Process) -> PathBuf {
     fill(member).await;

@@ -49,9 +49,12 @@ pub struct Plan {
 /// disk snapshots.
 fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<PlannedFault> {
     let first = faults.iter().find_map(|planned| match planned.fault {
-        Fault::Forget { member, loss: loss @ (Loss::OldImage | Loss::OldCopy), span_ms, .. } => {
-            Some((planned.at_ms, member, loss, span_ms))
-        }
+        Fault::Forget {
+            member,
+            loss: loss @ (Loss::OldImage | Loss::OldCopy | Loss::LiveCopy),
+            span_ms,
+            ..
+        } => Some((planned.at_ms, member, loss, span_ms)),
         _ => None,
     });
     let Some((at_ms, first, loss, span_ms)) = first else { return Vec::new() };

@@ -166,7 +166,7 @@ impl LogTask {
             }
         }
         self.append(&batches).await?;
-        self.wal.mark_newest_segment().await?;
+        self.wal.record_extent().await?;
         probe!("batches_shared_a_sync", batches.len() >= 3);
         let preemption_ms = preemption_ms(&then_send, newest);
         // I4: send these messages only after the records are durable.
@@ -182,7 +182,8 @@ impl LogTask {
         }
         // Clean up last, because no request waits for it.
         self.remove_replaced(&batches).await?;
-        self.remove_covered().await
+        self.remove_covered().await?;
+        self.wal.record_extent().await
     }
 
     /// Removes old snapshots once the WAL records the installation of a received one. Otherwise a member that

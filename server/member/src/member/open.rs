@@ -65,14 +65,8 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let (transport, election_timeout_ms) = (Arc::clone(transport), opening.engine.election_timeout_ms);
     let peers =
         Peers { transport, clock: Arc::clone(clock), me: meta, election_timeout_ms, is_starting: true };
-    let files = Refetch {
-        disk,
-        store: &store,
-        snap: &snap,
-        wal: &wal_config,
-        peers: &peers,
-        release: opening.engine.release,
-    };
+    let release = opening.engine.release;
+    let files = Refetch { disk, store: &store, snap: &snap, wal: &wal_config, peers: &peers, release };
     other_copy::remove(&files, &data_dir.member(), meta.boot).await?;
     let markers = data_dir.markers().await?;
     let (defect, mut evidence) = (markers.defect(), markers.evidence());
@@ -87,6 +81,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let covered = remove_obsolete(&files, &mut wal, name).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
     let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
+    wal.record_extent().await?;
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
         survivor::provide_values(&mut recovered, &store).await?;

@@ -1,13 +1,15 @@
-//! `member/inventory`: the files that held the member's history when it last stopped.
+//! `member/inventory`: the files that hold the member's history.
 //!
 //! A copy of a data directory that is written over another replaces only the files of the same name. The
 //! names of segments, manifests and WAL markers change as a member runs, so those of both copies remain, and
 //! nothing in them shows which copy came last. The inventory and `member/meta` have fixed names, so they do.
 //!
-//! The file has one path per line, and then the text of `member/meta`. Each start changes that text, which
-//! invalidates the inventory, and so does a torn write.
+//! A stop writes one path per line. A running member writes a single line with the `Extent` of its WAL. The
+//! text of `member/meta` follows. Each start changes that text, which invalidates the inventory, and so does a
+//! torn write.
 
-use super::wal::{self, WalConfig};
+use super::snapshot_file;
+use super::wal::{self, Extent, WalConfig};
 use crate::disk::{Context, Disk, DiskError, is_media_error, read_all};
 use std::collections::BTreeSet;
 use std::io;
@@ -33,8 +35,29 @@ async fn list(disk: &dyn Disk, member_dir: &Path) -> Result<BTreeSet<String>, Di
 
 /// Call it once the member has stopped changing its files.
 pub(crate) async fn write(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
-    let mut text =
-        String::from_iter(list(disk, member_dir).await?.into_iter().map(|path| path + "\n")).into_bytes();
+    let lines = list(disk, member_dir).await?.into_iter().map(|path| path + "\n");
+    write_text(disk, member_dir, lines.collect()).await
+}
+
+/// Leaves no inventory if the disk is full or `meta` is lost, because a member keeps running in both cases.
+pub(super) async fn write_running(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    extent: Extent,
+) -> Result<(), DiskError> {
+    match write_text(disk, member_dir, format!("{extent}\n")).await {
+        Err(error) if error.is_no_room() || error.is_corruption() || is_media_error(&error) => {
+            match remove(disk, member_dir).await {
+                Err(error) if error.is_no_room() => Ok(()),
+                removed => removed,
+            }
+        }
+        written => written,
+    }
+}
+
+async fn write_text(disk: &dyn Disk, member_dir: &Path, text: String) -> Result<(), DiskError> {
+    let mut text = text.into_bytes();
     text.extend(read_all(disk, &member_dir.join("meta")).await?);
     let path = member_dir.join(NAME);
     let file = disk.create(&path).await.context("create", &path)?;
@@ -57,8 +80,8 @@ pub(crate) async fn remove_files(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(
     Ok(())
 }
 
-/// The files of another copy, in the order in which to remove them. There are none unless the copy that wrote
-/// the inventory is complete and unchanged.
+/// The files of another copy, in the order in which to remove them. There are none unless the end of the WAL
+/// agrees with the inventory.
 pub(crate) async fn other_copy(
     disk: &dyn Disk,
     member_dir: &Path,
@@ -79,7 +102,31 @@ async fn find_other_copy(
     let Some(own) = text.strip_suffix(&read_all(disk, &member_dir.join("meta")).await?[..]) else {
         return Ok(Vec::new());
     };
-    let own = BTreeSet::from_iter(String::from_utf8_lossy(own).lines().map(str::to_owned));
+    let own = String::from_utf8_lossy(own);
+    match Extent::parse(own.trim_end()) {
+        Some(extent) => outside_extent(disk, member_dir, wal, extent).await,
+        None => unlisted(disk, member_dir, wal, own.lines().map(str::to_owned).collect()).await,
+    }
+}
+
+async fn outside_extent(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    wal: &WalConfig,
+    extent: Extent,
+) -> Result<Vec<PathBuf>, DiskError> {
+    let (outside, snap) = (wal::outside(disk, wal, extent).await?, member_dir.join("snap"));
+    let mut manifests = snapshot_file::list(disk, &snap).await?;
+    manifests.retain(|name| outside.after_index.is_some_and(|index| name.index > index));
+    Ok(manifests.iter().map(|name| name.path(&snap)).chain(outside.paths).collect())
+}
+
+async fn unlisted(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    wal: &WalConfig,
+    own: BTreeSet<String>,
+) -> Result<Vec<PathBuf>, DiskError> {
     let found = list(disk, member_dir).await?;
     let (manifests, of_wal): (Vec<_>, Vec<_>) =
         found.difference(&own).partition(|path| path.starts_with("snap/"));

@@ -1,4 +1,4 @@
-//! Writing the copy of a stopped member over any other directory of that member equals restoring it into an empty one.
+//! Writing a copy over another directory of the same member equals restoring it into an empty one.
 
 use super::identity::Recording;
 use super::power::{Kept, Machine, Tree};
@@ -39,6 +39,14 @@ async fn served(machine: &Machine) -> Result<(i64, u128), String> {
     Ok((state.revision, state.state_hash))
 }
 
+fn seed_count() -> u64 {
+    std::env::var("OVERWRITE_SEEDS").map_or(4, |count| count.parse().unwrap())
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "wal")
+}
+
 fn written_over(copy: &Tree, other: &Tree) -> Tree {
     other.clone().into_iter().chain(copy.clone()).collect()
 }
@@ -48,7 +56,6 @@ fn lost(mixed: &Tree, copy: &Tree, left: &Tree) -> Vec<PathBuf> {
     let is_kept = |path: &Path, bytes| {
         left.iter().any(|(other, kept)| other.file_name() == path.file_name() && kept == bytes)
     };
-    let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "wal");
     let lost = mixed
         .iter()
         .filter(|(path, bytes)| is_segment(path) && !copy.contains_key(*path) && !is_kept(path, *bytes));
@@ -57,7 +64,7 @@ fn lost(mixed: &Tree, copy: &Tree, left: &Tree) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn copy_starts_over_its_ancestors_descendants_and_forks() {
-    for seed in 0..std::env::var("OVERWRITE_SEEDS").map_or(4, |count| count.parse().unwrap()) {
+    for seed in 0..seed_count() {
         let mut random = Random::new(seed);
         let mut directories = vec![continued(&Tree::new(), 1, seed).await];
         for _ in 0..4 {
@@ -81,6 +88,74 @@ async fn copy_starts_over_its_ancestors_descendants_and_forks() {
     }
 }
 
+#[tokio::test]
+async fn copy_of_running_member_starts_over_its_ancestors_and_descendants() {
+    for seed in 0..seed_count() {
+        let mut random = Random::new(seed);
+        let mut directories = Vec::from(continued(&Tree::new(), 1, seed).await);
+        for _ in 0..4 {
+            let count = random.below(8).pow(2) * 3;
+            directories.extend(continued(directories.last().unwrap(), count, random.below(u64::MAX)).await);
+        }
+        for (from, copy) in directories.iter().enumerate().step_by(2) {
+            let expected = served(&Machine::with(copy)).await.unwrap();
+            let (last, bytes) = copy.iter().rfind(|(path, _)| is_segment(path)).unwrap();
+            let is_full =
+                directories[from..].iter().all(|later| later.get(last).is_none_or(|later| later == bytes));
+            // Later segments continue a full one, so the result is a valid later directory.
+            let count = if is_full { from + 1 } else { directories.len() };
+            for (to, other) in directories.iter().enumerate().take(count) {
+                let mixed = written_over(copy, other);
+                let machine = Machine::with(&mixed);
+                let replay = format!(
+                    "{from} over {to}; replay: OVERWRITE_SEEDS={} cargo test --test server copy_of_running",
+                    seed + 1
+                );
+                assert_eq!(served(&machine).await, Ok(expected), "{replay}");
+                assert_eq!(served(&machine).await.map(|state| state.0), Ok(expected.0), "{replay}");
+                if to > from {
+                    assert_eq!(
+                        lost(&mixed, copy, &machine.left(Kept::All, Kept::All)),
+                        [] as [PathBuf; 0],
+                        "{replay}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn wrong_extent_removes_no_linked_segment() {
+    let [running, _] = continued(&Tree::new(), 20, u64::MAX).await;
+    let expected = served(&Machine::with(&running)).await.unwrap();
+    let meta = running[Path::new("/data/member/meta")].as_ref().unwrap();
+    assert!(
+        running.contains_key(Path::new("/data/member/wal/0000000000000002.wal")),
+        "{:#?}",
+        running.keys()
+    );
+    for (first, last) in (0..5).flat_map(|first| (0..5).map(move |last| (first, last))) {
+        let mut tree = running.clone();
+        let text = [format!("running {first:016x}-{last:016x}-0\n").as_bytes(), meta].concat();
+        tree.insert("/data/member/inventory".into(), Some(text));
+        let machine = Machine::with(&tree);
+        assert_eq!(served(&machine).await, Ok(expected), "{first}-{last}");
+        let left = machine.left(Kept::All, Kept::All);
+        assert!(!left.keys().any(|path| path.to_string_lossy().contains("replaced")), "{first}-{last}");
+    }
+}
+
+#[tokio::test]
+async fn killed_member_still_detects_a_wal_that_ends_before_its_last_stop() {
+    let [early, stopped] = continued(&Tree::new(), 1, 1).await;
+    let [_, stopped] = continued(&stopped, 1, 2).await;
+    let [mut killed, _] = continued(&stopped, 1, 3).await;
+    killed.extend(early.into_iter().filter(|(path, _)| is_segment(path)));
+    let error = served(&Machine::with(&killed)).await.unwrap_err();
+    assert!(error.contains("had been synced when the member stopped"), "{error}");
+}
+
 /// A copy, and the same directory some segments later.
 async fn older_and_newer() -> (Tree, Tree) {
     let [_, older] = continued(&Tree::new(), 3, 1).await;
@@ -91,17 +166,19 @@ async fn older_and_newer() -> (Tree, Tree) {
 
 #[tokio::test]
 async fn interrupted_start_loses_neither_copy() {
-    let (older, newer) = older_and_newer().await;
-    let (mixed, expected) = (written_over(&older, &newer), served(&Machine::with(&older)).await.unwrap());
-    let machine = Machine::with(&mixed);
-    machine.remember();
-    served(&machine).await.unwrap();
-    let interrupted = machine.left_at_any_time();
-    assert!(interrupted.len() > 10);
-    for left in interrupted.keys() {
-        let resumed = Machine::with(left);
-        assert_eq!(served(&resumed).await.map(|state| state.0), Ok(expected.0), "{:#?}", left.keys());
-        assert_eq!(lost(&mixed, &older, &resumed.left(Kept::All, Kept::All)), [] as [PathBuf; 0]);
+    for older in continued(&Tree::new(), 3, 1).await {
+        let [_, newer] = continued(&older, 60, 2).await;
+        let (mixed, expected) = (written_over(&older, &newer), served(&Machine::with(&older)).await.unwrap());
+        let machine = Machine::with(&mixed);
+        machine.remember();
+        served(&machine).await.unwrap();
+        let interrupted = machine.left_at_any_time();
+        assert!(interrupted.len() > 10);
+        for left in interrupted.keys() {
+            let resumed = Machine::with(left);
+            assert_eq!(served(&resumed).await.map(|state| state.0), Ok(expected.0), "{:#?}", left.keys());
+            assert_eq!(lost(&mixed, &older, &resumed.left(Kept::All, Kept::All)), [] as [PathBuf; 0]);
+        }
     }
 }
 

@@ -86,7 +86,11 @@ impl Cluster {
             return;
         }
         let machine = self.machine(place);
-        let is_copy = loss == Loss::OldCopy && self.stop_cleanly(place).await;
+        let is_copy = match loss {
+            Loss::OldCopy => self.stop_cleanly(place).await,
+            Loss::LiveCopy => self.handle(place).is_some(),
+            Loss::OldImage | Loss::WalTail { .. } => false,
+        };
         let mut image = if is_copy { machine.copy() } else { machine.image() };
         if loss == Loss::OldCopy {
             self.start(place);
@@ -107,7 +111,7 @@ impl Cluster {
         sleep(span).await;
         let has_forgotten = match loss {
             _ if machine.have_faults_ended() => false,
-            Loss::OldImage | Loss::OldCopy => {
+            Loss::OldImage | Loss::OldCopy | Loss::LiveCopy => {
                 self.kill(place);
                 if is_copy {
                     image.write_over(machine.copy());

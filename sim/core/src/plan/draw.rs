@@ -124,9 +124,10 @@ impl Targets {
                 is_copy: stream.happens(500_000),
                 for_ms: while_ms(stream),
             },
-            FaultClass::OldImages => {
-                self.forget(stream.pick(&[Loss::OldImage, Loss::OldImage, Loss::OldCopy]), stream)?
-            }
+            FaultClass::OldImages => self.forget(
+                stream.pick(&[Loss::OldImage, Loss::OldImage, Loss::OldCopy, Loss::LiveCopy]),
+                stream,
+            )?,
             FaultClass::LostWalTails => {
                 let loss =
                     Loss::WalTail { size_bytes: stream.pick(&[100, 4096]), filler: stream.pick(&[0, 0xa5]) };

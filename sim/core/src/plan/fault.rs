@@ -26,6 +26,8 @@ pub enum Loss {
     OldImage,
     /// A copy from a clean stop is later written over its files.
     OldCopy,
+    /// Like `OldCopy`, but the copy is taken in one instant while the member runs.
+    LiveCopy,
     /// After a clean stop, the last records of its WAL are overwritten together with their closing record.
     WalTail {
         /// The number of bytes to overwrite.
@@ -362,7 +364,9 @@ impl Fault {
             Fault::Wipe { .. } => ("wipe", FaultClass::Wipes),
             Fault::Unmount { .. } => ("unmount", FaultClass::Unmounts),
             Fault::Misplace { .. } => ("misplace", FaultClass::Misplacements),
-            Fault::Forget { loss: Loss::OldImage | Loss::OldCopy, .. } => ("forget", FaultClass::OldImages),
+            Fault::Forget { loss: Loss::OldImage | Loss::OldCopy | Loss::LiveCopy, .. } => {
+                ("forget", FaultClass::OldImages)
+            }
             Fault::Forget { .. } => ("forget", FaultClass::LostWalTails),
             Fault::SendSnapshot { .. } => ("send_snapshot", FaultClass::SentSnapshots),
             Fault::LeaveSnapshot { .. } => ("leave_snapshot", FaultClass::LeftSnapshots),

@@ -9,11 +9,11 @@
 //!   There are several only if one copy of the directory was written over another. The WAL may then be that
 //!   of either copy, so the earliest marker counts.
 
-use super::recover::{Added, read};
+use super::extent::read_intact;
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
-use detcd_engine::wal::{CLOSING_BYTES, ExpectedSegment, LogReplay, WalError};
+use detcd_engine::wal::{CLOSING_BYTES, WalError};
 use futures_util::{FutureExt, TryFutureExt};
 use std::path::{Path, PathBuf};
 
@@ -46,6 +46,11 @@ fn number(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
+/// The numbers that the segment markers among these file names record.
+fn segments(names: &[String]) -> impl Iterator<Item = u64> {
+    names.iter().filter_map(|name| number(name.strip_prefix(PREFIX)?))
+}
+
 /// The positions that the stop markers among these file names record.
 fn stops(names: &[String]) -> impl Iterator<Item = (u64, u64)> {
     let pairs = names.iter().filter_map(|name| name.strip_prefix(STOPPED_PREFIX)?.split_once('-'));
@@ -55,7 +60,7 @@ fn stops(names: &[String]) -> impl Iterator<Item = (u64, u64)> {
 impl Markers {
     pub(crate) async fn read(disk: &dyn Disk, config: &WalConfig) -> Result<Markers, DiskError> {
         let names = disk.list(dir(config)).await.context("list", dir(config))?;
-        let segment = names.iter().filter_map(|name| number(name.strip_prefix(PREFIX)?)).fold(1, u64::max);
+        let segment = segments(&names).fold(1, u64::max);
         Ok(Markers { segment, stopped: stops(&names).min(), has_later_stops: stops(&names).count() > 1 })
     }
 
@@ -87,13 +92,21 @@ pub(crate) async fn ends_at_stop(
     names: &[String],
 ) -> Result<bool, DiskError> {
     let Some((number, offset)) = stops(names).max() else { return Ok(false) };
-    let WalConfig { cluster, member, incarnation, .. } = *config;
-    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
-    let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
-    match read(disk, &path, expected, false, &mut added).await {
-        Err(OpenError::Disk(error)) => Err(error),
-        read => Ok(read.is_ok_and(|(contents, _)| contents.end_offset == offset + CLOSING_BYTES)),
-    }
+    let segment = read_intact(disk, config, number).await?;
+    Ok(segment.is_some_and(|(contents, _)| contents.end_offset == offset + CLOSING_BYTES))
+}
+
+/// The markers that a WAL which ends at this segment and offset cannot have.
+pub(super) async fn beyond(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    end: (u64, u64),
+) -> Result<Vec<PathBuf>, DiskError> {
+    let names = disk.list(dir(config)).await.context("list", dir(config))?;
+    let segments = segments(&names).filter(|number| *number > end.0).map(|number| path(config, number));
+    Ok(segments
+        .chain(stops(&names).filter(|stop| *stop > end).map(|stop| stopped_path(config, stop)))
+        .collect())
 }
 
 /// Returns an error if the newest segment is missing.
@@ -162,7 +175,7 @@ impl Wal {
 
     /// Durably marks the newest segment, if it has changed. A full disk is not an error, because the writes
     /// that free space must proceed; the next call retries.
-    pub(crate) async fn mark_newest_segment(&mut self) -> Result<(), DiskError> {
+    pub(super) async fn mark_newest_segment(&mut self) -> Result<(), DiskError> {
         let newest = self.segments.back().expect("a log has a segment").number;
         if self.marked == newest {
             return Ok(());

@@ -9,6 +9,7 @@
 //! rest of the newest segment is then reserved for the cluster's internal writes.
 
 mod catch_up;
+mod extent;
 mod marker;
 mod recover;
 mod replace;
@@ -16,6 +17,7 @@ mod reread;
 mod zero_ahead;
 
 pub(crate) use catch_up::WalReader;
+pub(crate) use extent::{Extent, outside};
 pub(crate) use marker::{Markers, ends_at_stop, is_marker, missing_end};
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
@@ -79,6 +81,8 @@ pub struct Wal {
     skipped: Vec<u64>,
     /// The last segment whose marker is known to be durable.
     marked: u64,
+    /// The segments that the inventory names, once this start has written it.
+    recorded_extent: Option<Extent>,
     /// The marker of the last clean stop.
     stopped: Option<(u64, u64)>,
     has_later_stops: bool,
@@ -124,6 +128,7 @@ impl Wal {
             spans,
             skipped: Vec::new(),
             marked: 1,
+            recorded_extent: None,
             stopped: None,
             has_later_stops: false,
             path,
@@ -408,16 +413,26 @@ async fn starts_at_or_before(
     number: u64,
     index: u64,
 ) -> Result<bool, DiskError> {
+    Ok(read_header(disk, config, number, None).await?.is_some_and(|header| header.tail.last_index <= index))
+}
+
+/// Returns a segment's header if it is valid, and follows the checksum `previous`.
+async fn read_header(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    number: u64,
+    previous: Option<u32>,
+) -> Result<Option<SegmentHeader>, DiskError> {
     let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
     let file = disk.open(&path).await.context("open", &path)?;
     let header = match file.read_at(0, HEADER_BYTES).await.context("read", &path) {
-        Err(error) if is_media_error(&error) => return Ok(false),
+        Err(error) if is_media_error(&error) => return Ok(None),
         header => header?,
     };
     let (cluster, member, incarnation) = (*cluster, *member, *incarnation);
-    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous };
     let mut reader = SegmentReader::new(expected, false, HEADER_BYTES);
-    Ok(reader.push(&header).is_ok() && reader.header().is_some_and(|header| header.tail.last_index <= index))
+    Ok(reader.push(&header).ok().and(reader.header().cloned()))
 }
 
 /// Creates and preallocates the temporary file for the next segment.

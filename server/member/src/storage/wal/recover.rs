@@ -209,6 +209,7 @@ async fn open_segments(
         spans,
         skipped: Vec::new(),
         marked: 1,
+        recorded_extent: None,
         stopped: markers.stopped,
         has_later_stops: markers.has_later_stops,
         path,

@@ -1,0 +1,112 @@
+//! Records which segments a running member has, and finds the files that lie outside them (see `inventory`).
+
+use super::recover::{Added, read};
+use super::{OpenError, Wal, WalConfig, list_segments, marker, read_header, segment_path};
+use crate::disk::{Disk, DiskError};
+use crate::storage::inventory;
+use detcd_engine::wal::{ExpectedSegment, LogReplay, SegmentContents};
+use std::fmt;
+use std::path::PathBuf;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    first: u64,
+    last: u64,
+    /// The offset of this member's own stop marker in the last segment, or 0. A shorter segment has lost records.
+    stop_offset: u64,
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "running {:016x}-{:016x}-{:016x}", self.first, self.last, self.stop_offset)
+    }
+}
+
+impl Extent {
+    pub(crate) fn parse(line: &str) -> Option<Extent> {
+        let mut numbers =
+            line.strip_prefix("running ")?.splitn(3, '-').map(|digits| u64::from_str_radix(digits, 16).ok());
+        Some(Extent { first: numbers.next()??, last: numbers.next()??, stop_offset: numbers.next()?? })
+    }
+}
+
+impl Wal {
+    /// Updates the inventory and the segment marker. Call it after a start has changed `meta`, before a record in
+    /// a new segment is acknowledged, and after a segment is removed.
+    pub(crate) async fn record_extent(&mut self) -> Result<(), DiskError> {
+        let (first, last) = (self.segments[0].number, self.segments[self.segments.len() - 1].number);
+        let stop_offset = self.stopped.filter(|(number, _)| *number == last).map_or(0, |(_, offset)| offset);
+        let extent = Extent { first, last, stop_offset };
+        if self.recorded_extent != Some(extent) {
+            inventory::write_running(&*self.disk, marker::dir(&self.config), extent).await?;
+            self.recorded_extent = Some(extent);
+        }
+        self.mark_newest_segment().await
+    }
+}
+
+/// The segments and markers that are not part of a WAL.
+#[derive(Debug, Default)]
+pub(crate) struct Outside {
+    pub(crate) paths: Vec<PathBuf>,
+    /// The WAL's last index, if some of the files lie beyond its end.
+    pub(crate) after_index: Option<u64>,
+}
+
+/// Finds the files outside an extent. A crash can leave an outdated one, so segments that the checksum chain
+/// links to it count as inside.
+pub(crate) async fn outside(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    Extent { first, last, stop_offset }: Extent,
+) -> Result<Outside, DiskError> {
+    let numbers = list_segments(disk, config).await?;
+    let mut outside = Outside::default();
+    if first > last || !numbers.contains(&last) {
+        return Ok(outside);
+    }
+    let segment =
+        read_intact(disk, config, last).await?.filter(|(contents, _)| contents.end_offset >= stop_offset);
+    let Some((contents, last_index)) = segment else { return Ok(outside) };
+    let path = |number: &u64| segment_path(&config.dir, *number);
+    if !is_continued(disk, config, &numbers, &contents).await? {
+        outside.paths = marker::beyond(disk, config, (last, contents.end_offset)).await?;
+        outside.paths.extend(numbers.iter().filter(|number| **number > last).map(path));
+        outside.after_index = (!outside.paths.is_empty()).then_some(last_index);
+    }
+    if let Some(before) = numbers.iter().rfind(|number| **number < first) {
+        let is_linked = match read_intact(disk, config, *before).await? {
+            Some((contents, _)) => is_continued(disk, config, &numbers, &contents).await?,
+            None => false,
+        };
+        if !is_linked {
+            outside.paths.extend(numbers.iter().filter(|number| **number < first).map(path));
+        }
+    }
+    Ok(outside)
+}
+
+/// Reads a segment, and returns it with the log's last index. Returns `None` if it is corrupt or torn.
+pub(super) async fn read_intact(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    number: u64,
+) -> Result<Option<(SegmentContents, u64)>, DiskError> {
+    let WalConfig { cluster, member, incarnation, .. } = *config;
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
+    match read(disk, &path, expected, false, &mut added).await {
+        Err(OpenError::Disk(error)) => Err(error),
+        read => Ok(read.ok().map(|(contents, _)| (contents, added.replay.tail().last_index))),
+    }
+}
+
+async fn is_continued(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    numbers: &[u64],
+    segment: &SegmentContents,
+) -> Result<bool, DiskError> {
+    let (next, previous) = (segment.header.number + 1, Some(segment.chain.checksum()));
+    Ok(numbers.contains(&next) && read_header(disk, config, next, previous).await?.is_some())
+}
