@@ -294,7 +294,7 @@ impl Succession {
                     report.latency_ms[work as usize] <= own_ms / FASTER_DISK_FACTOR && !beats(work, own_ms)
                 );
                 match work {
-                    // Halve this member's latency, because a write that starts a segment takes five syncs on
+                    // Halve this member's latency, because a write that starts a segment takes six syncs on
                     // any disk.
                     DiskWork::Wal => follower.is_ahead && beats(work, own_ms / 2),
                     _ => beats(work, own_ms),

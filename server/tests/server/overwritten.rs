@@ -101,7 +101,8 @@ async fn copy_of_killed_member_starts_over_its_later_directory() {
         copy(&member.data_dir, &backup);
         let inventory = fs::read_to_string(backup.join("member/inventory")).unwrap();
         assert!(
-            inventory.starts_with("running 0000000000000001-0000000000000001-0000000000000000\n"),
+            inventory
+                .starts_with("running 0000000000000001-0000000000000001-0000000000000000-0000000000000001\n"),
             "{inventory}"
         );
         member.start();

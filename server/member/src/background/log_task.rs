@@ -166,7 +166,7 @@ impl LogTask {
             }
         }
         self.append(&batches).await?;
-        self.wal.record_extent().await?;
+        self.wal.record_extent(self.room.covered).await?;
         probe!("batches_shared_a_sync", batches.len() >= 3);
         let preemption_ms = preemption_ms(&then_send, newest);
         // I4: send these messages only after the records are durable.
@@ -183,7 +183,7 @@ impl LogTask {
         // Clean up last, because no request waits for it.
         self.remove_replaced(&batches).await?;
         self.remove_covered().await?;
-        self.wal.record_extent().await
+        self.wal.record_extent(self.room.covered).await
     }
 
     /// Removes old snapshots once the WAL records the installation of a received one. Otherwise a member that

@@ -17,7 +17,8 @@
 //! created complete, and a missing part means data loss. A member that lost its WAL has lost its votes and
 //! must not start (raft §5.1).
 
-use super::markers::{Marker, Markers};
+use super::inventory;
+use super::markers::{Marker, Markers, REMOVED};
 use crate::clock::BoxFuture;
 use crate::disk::{
     Context, DirLock, Disk, DiskError, LinkedWal, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
@@ -137,7 +138,12 @@ impl DataDir {
     /// Whether the directory's member has recorded its removal from the cluster. Does not lock the directory.
     /// Returns `None` if no member has ever started in it.
     pub(crate) async fn is_removed(disk: &dyn Disk, dir: &Path) -> Result<Option<bool>, DataDirError> {
-        Ok(list(disk, &dir.join("member")).await?.map(|names| names.iter().any(|name| name == "removed")))
+        let member_dir = dir.join("member");
+        let Some(names) = list(disk, &member_dir).await? else { return Ok(None) };
+        // The marker may remain from a later directory that an earlier copy was written over.
+        Ok(Some(
+            names.iter().any(|name| name == REMOVED) && !inventory::omits(disk, &member_dir, REMOVED).await,
+        ))
     }
 
     /// Returns the ID of the member that owns a directory, or `None` if it cannot be read. Does not lock the
@@ -246,7 +252,8 @@ impl DataDir {
 
     /// Records that the member was removed from its cluster and must not start again.
     pub async fn retire(&self) -> Result<(), DataDirError> {
-        Ok(replace(&*self.disk, &self.dir.join("member"), "removed", Vec::new()).await?)
+        replace(&*self.disk, &self.member(), REMOVED, Vec::new()).await?;
+        Ok(inventory::remove(&*self.disk, &self.member()).await?)
     }
 
     /// Whether `retire` was called.
@@ -259,7 +266,7 @@ impl DataDir {
     }
 
     pub(crate) async fn write_inventory(&self) -> Result<(), DiskError> {
-        super::inventory::write(&*self.disk, &self.member()).await
+        inventory::write(&*self.disk, &self.member()).await
     }
 
     pub(crate) async fn markers(&self) -> Result<Markers, DiskError> {

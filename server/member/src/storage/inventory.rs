@@ -8,8 +8,8 @@
 //! text of `member/meta` follows. Each start changes that text, which invalidates the inventory, and so does a
 //! torn write.
 
-use super::snapshot_file;
 use super::wal::{self, Extent, WalConfig};
+use super::{markers, snapshot_file};
 use crate::disk::{Context, Disk, DiskError, is_media_error, read_all};
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,7 @@ const NAME: &str = "inventory";
 /// The paths relative to `member_dir`.
 async fn list(disk: &dyn Disk, member_dir: &Path) -> Result<BTreeSet<String>, DiskError> {
     let mut paths = BTreeSet::from_iter(disk.list(member_dir).await.context("list", member_dir)?);
-    paths.retain(|name| wal::is_marker(name));
+    paths.retain(|name| wal::is_marker(name) || markers::is_condition(name));
     for part in ["snap", "wal"] {
         let (dir, extension) = (member_dir.join(part), format!(".{part}"));
         let names = disk.list(&dir).await.context("list", &dir)?;
@@ -36,7 +36,8 @@ async fn list(disk: &dyn Disk, member_dir: &Path) -> Result<BTreeSet<String>, Di
 /// Call it once the member has stopped changing its files.
 pub(crate) async fn write(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
     let lines = list(disk, member_dir).await?.into_iter().map(|path| path + "\n");
-    write_text(disk, member_dir, lines.collect()).await
+    write_text(disk, member_dir, lines.collect()).await?;
+    disk.sync_dir(member_dir).await.context("sync", member_dir)
 }
 
 /// Leaves no inventory if the disk is full or `meta` is lost, because a member keeps running in both cases.
@@ -62,11 +63,10 @@ async fn write_text(disk: &dyn Disk, member_dir: &Path, text: String) -> Result<
     let path = member_dir.join(NAME);
     let file = disk.create(&path).await.context("create", &path)?;
     file.write_at(0, text).await.context("write", &path)?;
-    file.sync_data().await.context("sync", &path)?;
-    disk.sync_dir(member_dir).await.context("sync", member_dir)
+    file.sync_data().await.context("sync", &path)
 }
 
-/// Call it before the WAL is replaced without a start.
+/// Call it when files that it lists change without a start.
 pub(super) async fn remove(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
     remove_files(disk, &[member_dir.join(NAME)]).await
 }
@@ -93,16 +93,25 @@ pub(crate) async fn other_copy(
     }
 }
 
+/// Returns the lines of the inventory, or `None` if it is outdated.
+async fn read(disk: &dyn Disk, member_dir: &Path) -> Result<Option<String>, DiskError> {
+    let text = read_all(disk, &member_dir.join(NAME)).await?;
+    let lines = text.strip_suffix(&read_all(disk, &member_dir.join("meta")).await?[..]);
+    Ok(lines.map(|lines| String::from_utf8_lossy(lines).into_owned()))
+}
+
+/// Whether the last stop is known to have left no file of this name.
+pub(super) async fn omits(disk: &dyn Disk, member_dir: &Path, name: &str) -> bool {
+    let lines = read(disk, member_dir).await.ok().flatten();
+    lines.is_some_and(|lines| lines.contains("wal/") && !lines.lines().any(|line| line == name))
+}
+
 async fn find_other_copy(
     disk: &dyn Disk,
     member_dir: &Path,
     wal: &WalConfig,
 ) -> Result<Vec<PathBuf>, DiskError> {
-    let text = read_all(disk, &member_dir.join(NAME)).await?;
-    let Some(own) = text.strip_suffix(&read_all(disk, &member_dir.join("meta")).await?[..]) else {
-        return Ok(Vec::new());
-    };
-    let own = String::from_utf8_lossy(own);
+    let Some(own) = read(disk, member_dir).await? else { return Ok(Vec::new()) };
     match Extent::parse(own.trim_end()) {
         Some(extent) => outside_extent(disk, member_dir, wal, extent).await,
         None => unlisted(disk, member_dir, wal, own.lines().map(str::to_owned).collect()).await,
@@ -116,9 +125,21 @@ async fn outside_extent(
     extent: Extent,
 ) -> Result<Vec<PathBuf>, DiskError> {
     let (outside, snap) = (wal::outside(disk, wal, extent).await?, member_dir.join("snap"));
-    let mut manifests = snapshot_file::list(disk, &snap).await?;
-    manifests.retain(|name| outside.after_index.is_some_and(|index| name.index > index));
-    Ok(manifests.iter().map(|name| name.path(&snap)).chain(outside.paths).collect())
+    let names = snapshot_file::list(disk, &snap).await?;
+    let own = match Vec::from_iter(names.iter().filter(|name| name.index == extent.manifest_index))[..] {
+        [own] => snapshot_file::try_history(disk, &own.path(&snap)).await?,
+        _ => None,
+    };
+    let mut paths = Vec::new();
+    for name in names {
+        let histories = snapshot_file::try_history(disk, &name.path(&snap)).await?.zip(own.as_ref());
+        let is_fork = histories.is_some_and(|(history, own)| history.compare(own).fork_index().is_some());
+        if is_fork || outside.after_index.is_some_and(|index| name.index > index) {
+            paths.push(name.path(&snap));
+        }
+    }
+    paths.extend(outside.paths);
+    Ok(paths)
 }
 
 async fn unlisted(
@@ -128,16 +149,17 @@ async fn unlisted(
     own: BTreeSet<String>,
 ) -> Result<Vec<PathBuf>, DiskError> {
     let found = list(disk, member_dir).await?;
-    let (manifests, of_wal): (Vec<_>, Vec<_>) =
-        found.difference(&own).partition(|path| path.starts_with("snap/"));
-    // An unlisted manifest alone proves nothing, because a checkpoint may finish while the member stops.
+    let (of_wal, others): (Vec<_>, Vec<_>) =
+        found.difference(&own).partition(|path| path.starts_with("wal/") || wal::is_marker(path));
+    // The other files alone prove nothing: a checkpoint may finish while the member stops, and a failed start may
+    // record a condition.
     if of_wal.is_empty()
         || !own.is_subset(&found)
         || !wal::ends_at_stop(disk, wal, &Vec::from_iter(own.clone())).await?
     {
         return Ok(Vec::new());
     }
-    Ok(manifests.into_iter().chain(of_wal).map(|path| member_dir.join(path)).collect())
+    Ok(others.into_iter().chain(of_wal).map(|path| member_dir.join(path)).collect())
 }
 
 /// For commands that would take the files of another copy for the member's own.

@@ -24,6 +24,15 @@ pub(crate) enum Marker {
 /// All defects, most severe first.
 const DEFECTS: [Defect; 4] = [Defect::Duplicate, Defect::Conflict, Defect::LostEntries, Defect::NeedsState];
 
+/// The marker of a member that was removed from its cluster.
+pub(super) const REMOVED: &str = "removed";
+
+/// Whether a file in `member/` records a condition that keeps the member from serving normally.
+pub(super) fn is_condition(name: &str) -> bool {
+    let mut conditions = DEFECTS.map(Marker::Defect).into_iter().chain([Marker::AlarmDue, Marker::Diverged]);
+    name == REMOVED || conditions.any(|marker| marker.name() == name)
+}
+
 impl Marker {
     pub(super) const fn name(self) -> &'static str {
         match self {

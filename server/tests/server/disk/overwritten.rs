@@ -39,10 +39,6 @@ async fn served(machine: &Machine) -> Result<(i64, u128), String> {
     Ok((state.revision, state.state_hash))
 }
 
-fn seed_count() -> u64 {
-    std::env::var("OVERWRITE_SEEDS").map_or(4, |count| count.parse().unwrap())
-}
-
 fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "wal")
 }
@@ -64,7 +60,7 @@ fn lost(mixed: &Tree, copy: &Tree, left: &Tree) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn copy_starts_over_its_ancestors_descendants_and_forks() {
-    for seed in 0..seed_count() {
+    for seed in 0..std::env::var("OVERWRITE_SEEDS").map_or(4, |count| count.parse().unwrap()) {
         let mut random = Random::new(seed);
         let mut directories = vec![continued(&Tree::new(), 1, seed).await];
         for _ in 0..4 {
@@ -73,7 +69,11 @@ async fn copy_starts_over_its_ancestors_descendants_and_forks() {
             let count = random.below(8).pow(2) * 3;
             directories.push(continued(parent, count, random.below(u64::MAX)).await);
         }
-        for (from, [_, copy]) in directories.iter().enumerate() {
+        for (from, copy) in directories.as_flattened().iter().enumerate() {
+            // Later segments continue the full one of a running member, so the result is a valid later directory.
+            if from % 2 == 0 && is_last_segment_full(copy).await {
+                continue;
+            }
             let expected = served(&Machine::with(copy)).await.unwrap();
             for (to, other) in directories.as_flattened().iter().enumerate() {
                 let machine = Machine::with(&written_over(copy, other));
@@ -88,40 +88,29 @@ async fn copy_starts_over_its_ancestors_descendants_and_forks() {
     }
 }
 
+async fn is_last_segment_full(tree: &Tree) -> bool {
+    let (last, bytes) = tree.iter().rfind(|(path, _)| is_segment(path)).unwrap();
+    let [restarted, _] = continued(tree, 0, 0).await;
+    restarted.get(last) == Some(bytes)
+}
+
 #[tokio::test]
-async fn copy_of_running_member_starts_over_its_ancestors_and_descendants() {
-    for seed in 0..seed_count() {
-        let mut random = Random::new(seed);
-        let mut directories = Vec::from(continued(&Tree::new(), 1, seed).await);
-        for _ in 0..4 {
-            let count = random.below(8).pow(2) * 3;
-            directories.extend(continued(directories.last().unwrap(), count, random.below(u64::MAX)).await);
-        }
-        for (from, copy) in directories.iter().enumerate().step_by(2) {
-            let expected = served(&Machine::with(copy)).await.unwrap();
-            let (last, bytes) = copy.iter().rfind(|(path, _)| is_segment(path)).unwrap();
-            let is_full =
-                directories[from..].iter().all(|later| later.get(last).is_none_or(|later| later == bytes));
-            // Later segments continue a full one, so the result is a valid later directory.
-            let count = if is_full { from + 1 } else { directories.len() };
-            for (to, other) in directories.iter().enumerate().take(count) {
-                let mixed = written_over(copy, other);
-                let machine = Machine::with(&mixed);
-                let replay = format!(
-                    "{from} over {to}; replay: OVERWRITE_SEEDS={} cargo test --test server copy_of_running",
-                    seed + 1
-                );
-                assert_eq!(served(&machine).await, Ok(expected), "{replay}");
-                assert_eq!(served(&machine).await.map(|state| state.0), Ok(expected.0), "{replay}");
-                if to > from {
-                    assert_eq!(
-                        lost(&mixed, copy, &machine.left(Kept::All, Kept::All)),
-                        [] as [PathBuf; 0],
-                        "{replay}"
-                    );
-                }
-            }
-        }
+async fn only_the_conditions_of_the_copy_remain() {
+    let (older, newer) = older_and_newer().await;
+    for name in ["removed", "duplicate", "conflict", "lost-entries", "alarm-due", "diverged"] {
+        let marker = Path::new("/data/member").join(name);
+        let mut mixed = written_over(&older, &newer);
+        mixed.insert(marker.clone(), Some(Vec::new()));
+        let machine = Machine::with(&mixed);
+        assert_eq!(served(&machine).await, served(&Machine::with(&older)).await, "{name}");
+        assert!(!machine.left(Kept::All, Kept::All).contains_key(&marker), "{name}");
+    }
+    for name in ["removed", "duplicate"] {
+        let mut mixed = written_over(&older, &newer);
+        mixed.insert(Path::new("/data/member").join(name), Some(Vec::new()));
+        let inventory = mixed.get_mut(Path::new("/data/member/inventory")).unwrap().as_mut().unwrap();
+        inventory.splice(..0, format!("{name}\n").into_bytes());
+        assert!(served(&Machine::with(&mixed)).await.is_err(), "{name}");
     }
 }
 
@@ -137,7 +126,7 @@ async fn wrong_extent_removes_no_linked_segment() {
     );
     for (first, last) in (0..5).flat_map(|first| (0..5).map(move |last| (first, last))) {
         let mut tree = running.clone();
-        let text = [format!("running {first:016x}-{last:016x}-0\n").as_bytes(), meta].concat();
+        let text = [format!("running {first:016x}-{last:016x}-0-0\n").as_bytes(), meta].concat();
         tree.insert("/data/member/inventory".into(), Some(text));
         let machine = Machine::with(&tree);
         assert_eq!(served(&machine).await, Ok(expected), "{first}-{last}");

@@ -1,10 +1,10 @@
 //! Records which segments a running member has, and finds the files that lie outside them (see `inventory`).
 
-use super::recover::{Added, read};
-use super::{OpenError, Wal, WalConfig, list_segments, marker, read_header, segment_path};
+use super::recover::read_intact;
+use super::{Wal, WalConfig, list_segments, marker, read_header, segment_path};
 use crate::disk::{Disk, DiskError};
 use crate::storage::inventory;
-use detcd_engine::wal::{ExpectedSegment, LogReplay, SegmentContents};
+use detcd_engine::wal::SegmentContents;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -14,29 +14,37 @@ pub(crate) struct Extent {
     last: u64,
     /// The offset of this member's own stop marker in the last segment, or 0. A shorter segment has lost records.
     stop_offset: u64,
+    /// The index of one of this member's own manifests.
+    pub(crate) manifest_index: u64,
 }
 
 impl fmt::Display for Extent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "running {:016x}-{:016x}-{:016x}", self.first, self.last, self.stop_offset)
+        let Extent { first, last, stop_offset, manifest_index } = self;
+        write!(f, "running {first:016x}-{last:016x}-{stop_offset:016x}-{manifest_index:016x}")
     }
 }
 
 impl Extent {
     pub(crate) fn parse(line: &str) -> Option<Extent> {
         let mut numbers =
-            line.strip_prefix("running ")?.splitn(3, '-').map(|digits| u64::from_str_radix(digits, 16).ok());
-        Some(Extent { first: numbers.next()??, last: numbers.next()??, stop_offset: numbers.next()?? })
+            line.strip_prefix("running ")?.splitn(4, '-').map(|digits| u64::from_str_radix(digits, 16).ok());
+        Some(Extent {
+            first: numbers.next()??,
+            last: numbers.next()??,
+            stop_offset: numbers.next()??,
+            manifest_index: numbers.next()??,
+        })
     }
 }
 
 impl Wal {
     /// Updates the inventory and the segment marker. Call it after a start has changed `meta`, before a record in
-    /// a new segment is acknowledged, and after a segment is removed.
-    pub(crate) async fn record_extent(&mut self) -> Result<(), DiskError> {
+    /// a new segment is acknowledged, and after a segment or a manifest is removed.
+    pub(crate) async fn record_extent(&mut self, manifest_index: u64) -> Result<(), DiskError> {
         let (first, last) = (self.segments[0].number, self.segments[self.segments.len() - 1].number);
         let stop_offset = self.stopped.filter(|(number, _)| *number == last).map_or(0, |(_, offset)| offset);
-        let extent = Extent { first, last, stop_offset };
+        let extent = Extent { first, last, stop_offset, manifest_index };
         if self.recorded_extent != Some(extent) {
             inventory::write_running(&*self.disk, marker::dir(&self.config), extent).await?;
             self.recorded_extent = Some(extent);
@@ -58,7 +66,7 @@ pub(crate) struct Outside {
 pub(crate) async fn outside(
     disk: &dyn Disk,
     config: &WalConfig,
-    Extent { first, last, stop_offset }: Extent,
+    Extent { first, last, stop_offset, .. }: Extent,
 ) -> Result<Outside, DiskError> {
     let numbers = list_segments(disk, config).await?;
     let mut outside = Outside::default();
@@ -84,21 +92,6 @@ pub(crate) async fn outside(
         }
     }
     Ok(outside)
-}
-
-/// Reads a segment, and returns it with the log's last index. Returns `None` if it is corrupt or torn.
-pub(super) async fn read_intact(
-    disk: &dyn Disk,
-    config: &WalConfig,
-    number: u64,
-) -> Result<Option<(SegmentContents, u64)>, DiskError> {
-    let WalConfig { cluster, member, incarnation, .. } = *config;
-    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
-    let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
-    match read(disk, &path, expected, false, &mut added).await {
-        Err(OpenError::Disk(error)) => Err(error),
-        read => Ok(read.ok().map(|(contents, _)| (contents, added.replay.tail().last_index))),
-    }
 }
 
 async fn is_continued(

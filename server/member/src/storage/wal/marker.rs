@@ -9,7 +9,7 @@
 //!   There are several only if one copy of the directory was written over another. The WAL may then be that
 //!   of either copy, so the earliest marker counts.
 
-use super::extent::read_intact;
+use super::recover::read_intact;
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;

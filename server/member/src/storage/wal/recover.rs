@@ -295,6 +295,21 @@ impl Added {
     }
 }
 
+/// Reads a segment, and returns it with the log's last index. Returns `None` if it is corrupt or torn.
+pub(super) async fn read_intact(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    number: u64,
+) -> Result<Option<(SegmentContents, u64)>, DiskError> {
+    let WalConfig { cluster, member, incarnation, .. } = *config;
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let (path, mut added) = (segment_path(&config.dir, number), Added::new(LogReplay::after(u64::MAX)));
+    match read(disk, &path, expected, false, &mut added).await {
+        Err(OpenError::Disk(error)) => Err(error),
+        read => Ok(read.ok().map(|(contents, _)| (contents, added.replay.tail().last_index))),
+    }
+}
+
 /// Reads a segment in chunks, because most of it is usually zeros or entries that a snapshot covers.
 pub(super) async fn read(
     disk: &dyn Disk,
