@@ -70,7 +70,10 @@ pub(crate) async fn outside(
 ) -> Result<Outside, DiskError> {
     let numbers = list_segments(disk, config).await?;
     let mut outside = Outside::default();
-    if first > last || !numbers.contains(&last) {
+    // This spares an ordinary start after a crash from reading its last segment again.
+    let is_all_inside = numbers.iter().all(|number| (first..=last).contains(number))
+        && marker::beyond(disk, config, (last, stop_offset)).await?.is_empty();
+    if is_all_inside || first > last || !numbers.contains(&last) {
         return Ok(outside);
     }
     let segment =
