@@ -81,7 +81,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     let covered = remove_obsolete(&files, &mut wal, name).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
     let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
-    wal.record_extent(covered).await?;
+    wal.record_extent(name.index).await?;
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
         survivor::provide_values(&mut recovered, &store).await?;

@@ -2,7 +2,7 @@
 
 use super::recover::read_intact;
 use super::{Wal, WalConfig, list_segments, marker, read_header, segment_path};
-use crate::disk::{Disk, DiskError};
+use crate::disk::{Context, Disk, DiskError};
 use crate::storage::inventory;
 use detcd_engine::wal::SegmentContents;
 use std::fmt;
@@ -14,7 +14,7 @@ pub(crate) struct Extent {
     last: u64,
     /// The offset of this member's own stop marker in the last segment, or 0. A shorter segment has lost records.
     stop_offset: u64,
-    /// The index of one of this member's own manifests.
+    /// The index of the manifest that this start loaded, or of a later one. An older file may be a stray.
     pub(crate) manifest_index: u64,
 }
 
@@ -44,10 +44,16 @@ impl Wal {
     pub(crate) async fn record_extent(&mut self, manifest_index: u64) -> Result<(), DiskError> {
         let (first, last) = (self.segments[0].number, self.segments[self.segments.len() - 1].number);
         let stop_offset = self.stopped.filter(|(number, _)| *number == last).map_or(0, |(_, offset)| offset);
+        let manifest_index =
+            self.recorded_extent.map_or(0, |extent| extent.manifest_index).max(manifest_index);
         let extent = Extent { first, last, stop_offset, manifest_index };
         if self.recorded_extent != Some(extent) {
-            inventory::write_running(&*self.disk, marker::dir(&self.config), extent).await?;
-            self.recorded_extent = Some(extent);
+            let dir = marker::dir(&self.config);
+            inventory::write_running(&*self.disk, dir, extent).await?;
+            // Later writes reuse the file.
+            if self.recorded_extent.replace(extent).is_none() {
+                self.disk.sync_dir(dir).await.context("sync", dir)?;
+            }
         }
         self.mark_newest_segment().await
     }
