@@ -397,6 +397,9 @@ impl Receiver {
             incoming_snapshot_size_bytes = length,
             "received and saved database snapshot"
         );
+        if let Some(restarts) = &mut self.config.restarts {
+            restarts.note_snapshot(meta.index);
+        }
         let (answer, answered) = oneshot::channel();
         let asked = self.config.queries.send(Query::InstallSnapshot { received, file, name, answer }).await;
         asked.map_err(|_| "the member is stopping")?;

@@ -29,6 +29,11 @@ impl Restarts {
         now >= self.paused_until || self.status.borrow().last_index > self.start_index
     }
 
+    /// Call it before a snapshot is installed, which does not show that this member can follow the log.
+    pub(super) fn note_snapshot(&mut self, index: u64) {
+        self.start_index = self.start_index.max(index);
+    }
+
     /// Whether to decline the next snapshot. The leader is not notified when this member fetches the state,
     /// so it offers a snapshot even if its log would suffice. Repeated offers mean that the snapshot is
     /// needed.
