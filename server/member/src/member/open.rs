@@ -80,7 +80,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     remove_unrecorded(&files, (&data_dir, &meta), (name, &wal), (&foreign, &pending)).await?;
     let covered = remove_obsolete(&files, &mut wal, name).await?;
     let (mut snapshot, mut replayed) = (name.index, Some(replayed));
-    let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
+    let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &files).await?;
     wal.record_extent(name.index).await?;
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {

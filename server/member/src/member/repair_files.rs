@@ -112,7 +112,7 @@ async fn repair(
             Err(fork @ RefetchError::Fork(..)) => {
                 probe!("second_history_met_in_repair");
                 tracing::error!(error = %fork, "not replacing the data files");
-                *meta = count_boot(data_dir, *meta, files.store).await?;
+                *meta = count_boot(data_dir, *meta, files).await?;
                 Marker::Defect(Defect::Conflict).create(&**files.disk, &data_dir.member()).await?;
                 return Ok((read_files(opening, files).await?, true));
             }
@@ -130,7 +130,7 @@ async fn repair(
         }
         let has_state = replacement.state.is_some();
         if has_state {
-            *meta = count_boot(data_dir, *meta, files.store).await?;
+            *meta = count_boot(data_dir, *meta, files).await?;
         }
         files.install(replacement).await?;
         if has_state { &metrics.storage.fetched_states } else { &metrics.storage.repaired_wals }.inc();

@@ -3,6 +3,7 @@
 //! ```text
 //! <data-dir>/             locked while a member runs
 //!   member/meta           text, described below; replaced on every start (the boot count)
+//!   member/meta.tmp       preallocated space for the next `meta`
 //!   member/removed        empty; exists once the member was removed from its cluster
 //!   member/inventory      text; see `inventory`
 //!   member/conflict, …    empty; see `markers`

@@ -110,6 +110,21 @@ async fn interrupted_conversion_in_either_direction_loses_no_data() {
 }
 
 #[tokio::test]
+async fn member_without_reserve_restarts_on_a_full_disk() {
+    let machine = Machine::with(&Tree::from([("/data".into(), None)]));
+    let member = start(&machine).await;
+    Keys::of(&member).await.put("key".to_owned(), "value").await;
+    member.stop().await;
+    // The boot count gains a digit on the way, so `meta` grows.
+    for _ in 0..10 {
+        machine.has_room_for(Some(machine.left(Kept::All, Kept::All).values().flatten().map(Vec::len).sum()));
+        let member = start(&machine).await;
+        assert_eq!(Keys::of(&member).await.count().await, (1, 2));
+        member.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn conversion_can_be_retried_after_disk_full() {
     let machine = Machine::with(&Tree::from([("/data".into(), None)]));
     write_and_clean_up(&machine).await;

@@ -127,6 +127,19 @@ func TestFullVolume(t *testing.T) {
 	onEachFileSystem(t, "restarts", func(t *testing.T, r *rig) {
 		full(t, r, onVolumes(t, r, false), small, member.Kill, member.Kill, member.Kill)
 	})
+	// A member with little data keeps no reserve.
+	onEachFileSystem(t, "no_reserve", func(t *testing.T, r *rig) {
+		c := onVolumes(t, r, false)
+		m, _ := c.serve(t)
+		expected := m.load(t, r.random, "key", 2)
+		for range 5 {
+			m.Kill()
+			r.fill(t)
+			var found state
+			m, found = c.serve(t)
+			require.Equal(t, expected, found)
+		}
+	})
 }
 
 // TestInspection requires the same report from a full or read-only volume as from a writable one, and no change to any file.
