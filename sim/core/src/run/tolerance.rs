@@ -82,6 +82,21 @@ fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -
     (is_operating && available().count() < machines.len()).then_some(Excess::OperatorBlocked)
 }
 
+/// Counts a member as gone if it has applied its removal, and the other members have lost that entry. It never
+/// campaigns, and refuses every vote because its log is newer.
+fn discount_stranded(machines: &mut [Remains], is_member_at: impl Fn(u64, MemberId) -> bool) {
+    for place in 0..machines.len() {
+        let Remains { holds: Some(id), applied, log, .. } = machines[place] else { continue };
+        let mut others = machines.iter().filter(|other| other.holds.is_some_and(|other| other != id));
+        if !(is_member_at(applied, id) || is_member_at(log.1, id))
+            && others.clone().any(|other| other.has_forgotten)
+            && others.all(|other| other.log < log && is_member_at(other.log.1, id))
+        {
+            machines[place].holds = None;
+        }
+    }
+}
+
 impl Run {
     /// Returns whether `wait` has failed because the cluster cannot make progress. Any other failure is an
     /// error.
@@ -119,7 +134,8 @@ impl Run {
     pub(super) fn excess(&self, failed: &[usize], is_operating: bool) -> Option<Excess> {
         let all = self.cluster.agreement().membership();
         let remains = |place| self.remains(place, all.newest(), failed.contains(&place));
-        let machines = Vec::from_iter((0..self.cluster.size()).map(remains));
+        let mut machines = Vec::from_iter((0..self.cluster.size()).map(remains));
+        discount_stranded(&mut machines, |index, id| all.at(index).iter().any(|member| member.id == id));
         // The latest membership may be known only to a lost member.
         let known = machines.iter().filter(|machine| machine.is_available && machine.holds.is_some());
         let applied = known.map(|machine| machine.applied).max().unwrap_or(0);
@@ -200,5 +216,22 @@ mod tests {
         let pair = [1, 3].map(|place| Member::new(ids[place], Vec::new(), false));
         assert_eq!(excess(&[old_image, sound(3, 9)], &[&pair], false), Some(Excess::NewestLogLost));
         assert_eq!(excess(&[sound(1, 5), sound(3, 9)], &[&pair], false), None);
+    }
+
+    #[test]
+    fn removed_member_counts_unless_its_removal_was_lost() {
+        let at = |id, index, has_forgotten| Remains {
+            holds: Some(MemberId(id)),
+            log: (1, index),
+            applied: index,
+            has_forgotten,
+            ..Remains::default()
+        };
+        for (other, counts) in [(at(2, 6, true), false), (at(2, 7, true), true), (at(2, 6, false), true)] {
+            let mut machines = [at(1, 9, false), other];
+            // Entry 7 removes member 1.
+            discount_stranded(&mut machines, |index, id| index < 7 || id != MemberId(1));
+            assert_eq!(machines.map(|machine| machine.holds.is_some()), [counts, true], "{other:?}");
+        }
     }
 }
