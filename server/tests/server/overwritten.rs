@@ -291,12 +291,14 @@ async fn two_histories_that_the_wal_cannot_tell_apart_need_the_inventory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_inventory_identifies_a_stray_segment() {
-    let (recorded, mut cluster) = (fixture("format-5"), Cluster::of(1, &[]));
-    let member = &mut cluster.members[0];
-    fs::rename(recorded.path().join("stopped/m1"), &member.data_dir).unwrap();
-    let wal = member.data_dir.join("member/wal");
-    fs::copy(wal.join("0000000000000001.wal"), wal.join("0000000000000003.wal")).unwrap();
-    member.start();
-    member.ready().await;
-    assert_eq!((files(&wal, ".wal").len(), replaced(member).len()), (1, 1));
+    for name in ["stopped", "killed"] {
+        let (recorded, mut cluster) = (fixture("format-5"), Cluster::of(1, &[]));
+        let member = &mut cluster.members[0];
+        fs::rename(recorded.path().join(name).join("m1"), &member.data_dir).unwrap();
+        let wal = member.data_dir.join("member/wal");
+        fs::copy(wal.join("0000000000000001.wal"), wal.join("0000000000000003.wal")).unwrap();
+        member.start();
+        member.ready().await;
+        assert_eq!((files(&wal, ".wal").len(), replaced(member).len()), (1, 1), "{name}");
+    }
 }
