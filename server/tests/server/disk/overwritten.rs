@@ -136,6 +136,19 @@ async fn wrong_extent_removes_no_linked_segment() {
 }
 
 #[tokio::test]
+async fn copy_taken_while_a_segment_begins_starts_over_its_later_directory() {
+    let [mut older, _] = continued(&Tree::new(), 20, u64::MAX).await;
+    let last = older.keys().filter(|path| is_segment(path)).count();
+    let [_, newer] = continued(&older, 100, 2).await;
+    assert!(newer.keys().any(|path| is_segment(path) && !older.contains_key(path)));
+    let meta = older[Path::new("/data/member/meta")].as_ref().unwrap();
+    let text = [format!("running 1-{:x}-0-0\n", last - 1).as_bytes(), meta].concat();
+    older.insert("/data/member/inventory".into(), Some(text));
+    let expected = served(&Machine::with(&older)).await.unwrap();
+    assert_eq!(served(&Machine::with(&written_over(&older, &newer))).await, Ok(expected));
+}
+
+#[tokio::test]
 async fn killed_member_still_detects_a_wal_that_ends_before_its_last_stop() {
     let [early, stopped] = continued(&Tree::new(), 1, 1).await;
     let [_, stopped] = continued(&stopped, 1, 2).await;

@@ -84,9 +84,17 @@ pub(crate) async fn outside(
     }
     let segment =
         read_intact(disk, config, last).await?.filter(|(contents, _)| contents.end_offset >= stop_offset);
-    let Some((contents, last_index)) = segment else { return Ok(outside) };
+    let Some(segment) = segment else { return Ok(outside) };
+    // A segment is created before the extent includes it, so the WAL may end one segment later.
+    let end = match is_continued(disk, config, &numbers, &segment.0).await? {
+        true => read_intact(disk, config, last + 1).await?,
+        false => Some(segment),
+    };
     let path = |number: &u64| segment_path(&config.dir, *number);
-    if !is_continued(disk, config, &numbers, &contents).await? {
+    if let Some((contents, last_index)) = end
+        && !is_continued(disk, config, &numbers, &contents).await?
+    {
+        let last = contents.header.number;
         outside.paths = marker::beyond(disk, config, (last, contents.end_offset)).await?;
         outside.paths.extend(numbers.iter().filter(|number| **number > last).map(path));
         outside.after_index = (!outside.paths.is_empty()).then_some(last_index);
