@@ -140,6 +140,16 @@ impl Cluster {
         }
     }
 
+    /// Whether the machine has a damaged WAL, and a planted snapshot that no member has reached.
+    pub(crate) fn may_own_planted(&self, member: usize) -> bool {
+        let (machine, suffix) = (self.machine(member), format!("-{FORGED_TERM:016x}.snap"));
+        let is_ahead = |name: &String| {
+            let index = name.strip_suffix(&suffix).and_then(|index| u64::from_str_radix(index, 16).ok());
+            index.is_some_and(|index| index > self.agreement().newest())
+        };
+        machine.has_damaged_log() && machine.names(Path::new(SNAPSHOTS)).iter().any(is_ahead)
+    }
+
     /// Cuts the machine's power and plants a forged snapshot on its disk. Returns whether the member was up.
     pub fn snapshot_is_left(&self, member: usize, ahead: u64) -> bool {
         let applied = self.handle(member).map(|handle| handle.status().applied);

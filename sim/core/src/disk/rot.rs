@@ -175,6 +175,10 @@ impl Machine {
         !self.lock().damaged.is_empty()
     }
 
+    pub(crate) fn has_damaged_log(&self) -> bool {
+        self.lock().damaged.iter().any(|path| is_log(path))
+    }
+
     /// Whether anything on this disk was ever damaged or exchanged.
     pub fn is_damaged(&self) -> bool {
         let state = self.lock();
