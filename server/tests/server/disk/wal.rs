@@ -1,7 +1,7 @@
 //! The log.
 
 use super::counting::counted;
-use super::power::{Machine, Tree};
+use super::power::{Kept, Machine, Tree};
 use super::{files, real_disk};
 use bytes::Bytes;
 use detcd::disk::Disk;
@@ -383,9 +383,25 @@ async fn non_segment_files_are_ignored() {
     }
     let error = wal::open(&disk, config.clone(), 0).await.unwrap_err().to_string();
     assert!(error.starts_with(&format!("{} contains no WAL segments; ", dir.path().display())), "{error}");
-    assert_eq!(files(dir.path(), ".tmp"), [""; 0], "it takes the room of a segment");
     drop(begin(&disk, config.clone()).await);
     assert_eq!(reopen(&disk, config, 1).await.0.segments(), 1);
+}
+
+#[tokio::test]
+async fn restart_keeps_the_space_of_the_next_segment() {
+    let machine = Machine::with(&Tree::from([(PathBuf::from("/wal"), None)]));
+    let (config, next) = (config(Path::new("/wal"), 512), Path::new("/wal/next.wal.tmp"));
+    let mut wal = begin(&machine.boot(), config.clone()).await;
+    let mut indexes = 2..;
+    while !machine.holds(next) {
+        wal.append(&[batch(indexes.next().unwrap(), "entry")]).await.unwrap();
+        assert!(wal.make_room().await.unwrap());
+    }
+    drop(wal);
+    let mut wal = reopen(&machine.boot(), config, 1).await.0;
+    // Something else takes all free space.
+    machine.has_room_for(Some(machine.left(Kept::All, Kept::All).values().flatten().map(Vec::len).sum()));
+    assert!(wal.make_room().await.unwrap());
 }
 
 /// If a crash persisted only the later of several removals, the gap would look like data loss.

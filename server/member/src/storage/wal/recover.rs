@@ -1,6 +1,8 @@
 //! WAL recovery at startup.
 
-use super::{Markers, Segment, Spans, Wal, WalConfig, segment_numbers, segment_path, starts_at_or_before};
+use super::{
+    Markers, Segment, Spans, UNFINISHED, Wal, WalConfig, segment_numbers, segment_path, starts_at_or_before,
+};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
@@ -363,12 +365,11 @@ fn last_index(record: &LogRecord) -> u64 {
     }
 }
 
-/// Returns the segment numbers in ascending order, and fails if there is a gap. Also removes unfinished
-/// segments.
+/// Returns the segment numbers in ascending order, and fails if there is a gap. Also removes temporary
+/// files, except the next segment: on a full disk, its space is all that lets the WAL accept deletes.
 async fn numbers(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, OpenError> {
     let names = disk.list(&config.dir).await.context("list", &config.dir)?;
-    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
-        probe!("unfinished_segment_removed");
+    for name in names.iter().filter(|name| name.ends_with(".tmp") && *name != UNFINISHED) {
         let path = config.dir.join(name);
         disk.remove(&path).await.context("remove", &path)?;
     }

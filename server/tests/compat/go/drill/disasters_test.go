@@ -118,7 +118,7 @@ func (d *drill) restoreSnapshot() {
 }
 
 func (d *drill) requireTruncatedBackupRejected(member *host) {
-	// next.wal.tmp is preallocated space without records, which every opening of the WAL releases.
+	// next.wal.tmp is preallocated space without records.
 	const state = "find /var/lib/detcd/member -type f ! -name next.wal.tmp -exec cksum {} + | sort; ! systemctl is-active detcd"
 	before := member.run(state)
 	member.run("mv backup.db intact.db && head -c 5000 intact.db >backup.db")
