@@ -158,7 +158,12 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<Vec<Step>, String> {
 #[test]
 fn no_fault_makes_two_clusters_writable_or_loses_a_write() {
     let (seeds, mut interrupted) = (seeds("CUTOVER_SEEDS", 0..40), BTreeSet::new());
-    for seed in seeds.clone() {
+    // Some steps are rarely interrupted, so a run of 40 seeds or more continues until all have been.
+    let needs_all_steps = seeds.clone().count() >= 40;
+    for seed in seeds.start..seeds.end + if needs_all_steps { 200 } else { 0 } {
+        if seed >= seeds.end && interrupted.len() == STEPS {
+            break;
+        }
         let steps = simulate(seed, None).unwrap_or_else(|error| {
             panic!(
                 "{error}\nreplay: CUTOVER_SEEDS={seed}..{} cargo test --test simulation no_fault_makes",
@@ -169,7 +174,7 @@ fn no_fault_makes_two_clusters_writable_or_loses_a_write() {
             .extend(steps.iter().map(|step| format!("{step:?}").split('(').take(1).collect::<String>()));
     }
     assert!(
-        seeds.count() < 40 || interrupted.len() == STEPS,
+        !needs_all_steps || interrupted.len() == STEPS,
         "only these steps were interrupted: {interrupted:?}"
     );
 }
