@@ -140,8 +140,9 @@ impl Cluster {
         }
     }
 
-    /// Whether the machine has a damaged WAL, and a planted snapshot that no member has reached.
-    pub(crate) fn may_own_planted(&self, member: usize) -> bool {
+    /// Whether the machine has a planted snapshot that no member has reached, and a damaged WAL that cannot
+    /// show that the snapshot is foreign. Such a member must keep its files and stop.
+    pub(super) fn may_own_planted(&self, member: usize) -> bool {
         let (machine, suffix) = (self.machine(member), format!("-{FORGED_TERM:016x}.snap"));
         let is_ahead = |name: &String| {
             let index = name.strip_suffix(&suffix).and_then(|index| u64::from_str_radix(index, 16).ok());

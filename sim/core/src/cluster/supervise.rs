@@ -152,9 +152,10 @@ impl Cluster {
                 let lacks_entries = matches!(error, StartError::DataDir(DataDirError::Incomplete { .. }))
                     && self.0.agreement.raft().has_lost_entries(machine.owner().map(|(owner, _)| owner));
                 // Restart the member if the repair of its missing entries must succeed: all other members are
-                // up and recognize this directory.
+                // up and recognize this directory, and its files show no longer history than theirs.
                 let is_known = self.0.agreement.raft().recorded_incarnation(self.id(place)).is_some()
-                    && !self.is_stray(place);
+                    && !self.is_stray(place)
+                    && !self.may_own_planted(place);
                 let are_all_up = (0..self.size()).all(|other| other == place || self.member(other).is_some());
                 let verdict = if lacks_entries && are_all_up && is_known {
                     Verdict::Restart

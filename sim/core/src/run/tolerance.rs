@@ -44,9 +44,6 @@ pub(super) enum Excess {
     NewestLogLost,
     /// A corrupt value has no second copy on an available member.
     ValueLost,
-    /// A member with corrupt files holds a planted snapshot from beyond the cluster's log. Its WAL cannot show
-    /// that the snapshot is not its own, so it must keep its files and stop.
-    AheadOfCluster,
     /// A membership change or a downgrade needs a member that is lost.
     OperatorBlocked,
 }
@@ -135,10 +132,6 @@ impl Run {
     }
 
     pub(super) fn excess(&self, failed: &[usize], is_operating: bool) -> Option<Excess> {
-        let is_ahead = |place| self.cluster.member(place).is_none() && self.cluster.may_own_planted(place);
-        if (0..self.cluster.size()).any(is_ahead) {
-            return Some(Excess::AheadOfCluster);
-        }
         let all = self.cluster.agreement().membership();
         let remains = |place| self.remains(place, all.newest(), failed.contains(&place));
         let mut machines = Vec::from_iter((0..self.cluster.size()).map(remains));
