@@ -107,6 +107,7 @@ impl Walk {
         };
         let (result, operand) = (CompareResult::Equal, CompareOperand::Version(1));
         let compares = vec![Compare { range: range.clone(), result, operand }];
+        let leased_put = PutRequest { lease: PutLease::Set(LEASE), prev_kv, ..put(&key, Bytes::new()) };
         let member = self.run.cluster.handle(place).expect("it is present");
         let member = member.on_behalf_of(Proof::Certificate(user.into()));
         for (request, is_permitted) in [
@@ -117,6 +118,7 @@ impl Walk {
                 may(false, all.clone()),
             ),
             (untaken(TxnOp::Put(PutRequest { prev_kv, ..put(&key, Bytes::new()) })), may_change(&one)),
+            (untaken(TxnOp::Put(leased_put)), may_change(&one) && may_use_lease(true)),
             (untaken(TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv })), may_change(&all)),
             (
                 Request::LeaseTimeToLive(LeaseTimeToLiveRequest { id: LEASE, keys: true }),
