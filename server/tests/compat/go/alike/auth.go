@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -74,6 +75,8 @@ func watchBy(who, key, end string) question {
 // keepAliveBy renews a lease as somebody.
 func keepAliveBy(who string, lease int64) question {
 	return question{fmt.Sprintf("auth: keep alive %d by %s", lease, who), func(ctx context.Context, s *server) string {
+		// LeaseLeases is ordered by deadline, which detcd keeps in milliseconds, so no two leases may share one.
+		time.Sleep(5 * time.Millisecond)
 		ctx, cancel := context.WithCancel(as(ctx, s, who))
 		defer cancel()
 		stream, err := s.lease.LeaseKeepAlive(ctx)
