@@ -3,6 +3,7 @@
 
 mod expiry;
 mod hashes;
+mod recreated;
 
 use crate::catalog::Rpc;
 use crate::client::{Answer, Client, Stream};
@@ -12,6 +13,7 @@ use crate::symbols::{Known, named};
 use crate::tally::Tally;
 use crate::watching::{self, SENTINEL_KEY, Watching};
 use crate::{normalize, ties};
+use detcd::pb;
 use futures_util::future::join_all;
 use prost_reflect::DynamicMessage;
 use std::collections::BTreeMap;
@@ -108,8 +110,12 @@ impl Run {
 
     async fn step(&mut self, at: usize, step: &Step) -> Result<(), Difference> {
         match step {
-            Step::Call(rpc, _) => {
+            Step::Call(rpc, request) => {
                 if rpc.name() == "Compact" {
+                    let request = self.known[1].resolve(request).transcode_to::<pb::CompactionRequest>();
+                    if self.recreates_key(request.expect("the same definition").revision).await {
+                        return Ok(());
+                    }
                     self.compare_watches(at).await?;
                 }
                 self.calls(at, std::slice::from_ref(step)).await

@@ -11,11 +11,11 @@ use detcd::pb;
 /// What neither takes as a URL of a peer. What etcd alone takes is in docs/compatibility.md.
 const BAD_URLS: [&str; 6] = [
     "",
-    "192.0.2.1:2380",
-    "http://192.0.2.1",
-    "ftp://192.0.2.1:2380",
-    "http://192.0.2.1:2380/path",
-    "http://192.0.2.1:port",
+    "127.1.0.0:1",
+    "http://127.1.0.0",
+    "ftp://127.1.0.0:1",
+    "http://127.1.0.0:1/path",
+    "http://127.1.0.0:port",
 ];
 
 /// What the script asked for.
@@ -47,10 +47,7 @@ impl Generate {
                     let id = self.member();
                     self.call("MemberPromote", &pb::MemberPromoteRequest { id });
                 }
-                9..11 => {
-                    let (id, urls) = (self.member(), self.peer_urls());
-                    self.call("MemberUpdate", &pb::MemberUpdateRequest { id, peer_ur_ls: urls });
-                }
+                9..11 => self.update_member(),
                 _ => {
                     let target_id = self.member();
                     self.call("MoveLeader", &pb::MoveLeaderRequest { target_id });
@@ -58,6 +55,19 @@ impl Generate {
             }
         }
         self.call("MemberList", &pb::MemberListRequest { linearizable: true });
+    }
+
+    /// After a crash, etcd 3.7.5 replays an update without validating it, even one that it has rejected. An update with the
+    /// URL of another member is therefore checked at once, and then superseded.
+    fn update_member(&mut self) {
+        let (id, urls) = (self.member(), self.peer_urls());
+        let may_conflict = urls.len() > 1;
+        self.call("MemberUpdate", &pb::MemberUpdateRequest { id, peer_ur_ls: urls });
+        if may_conflict {
+            self.call("MemberList", &pb::MemberListRequest { linearizable: true });
+            let peer_ur_ls = vec![self.fresh_url()];
+            self.call("MemberUpdate", &pb::MemberUpdateRequest { id, peer_ur_ls });
+        }
     }
 
     /// Most often taken: what is too many, or has a URL of another, is not.
@@ -95,9 +105,9 @@ impl Generate {
         urls
     }
 
-    /// Nobody is there: 192.0.2.0/24 is for examples (RFC 5737).
+    /// Both servers dial these URLs, so they have loopback addresses and a port that is not in use.
     fn fresh_url(&mut self) -> String {
         self.members.urls += 1;
-        format!("http://192.0.2.1:{}", 10_000 + self.members.urls)
+        format!("http://127.1.{}.{}:1", self.members.urls / 256, self.members.urls % 256)
     }
 }

@@ -1,10 +1,10 @@
-//! Hashes of revisions: where etcd's answer is of the revision alone, and where it is of what etcd did before.
+//! Compares the results of `HashKV`, as far as etcd's result depends only on the revision.
 //!
-//! Both remember the hashes of the revisions of their last ten compactions, until they are stopped, and answer them whatever was
-//! compacted since: etcd once a compaction has ended. One that only one of them has (of 0, of compactions in quick succession) is
-//! not compared. And where no key is there at a revision, etcd's hash is also of what a compaction has not
-//! removed yet: it is asked again until that has ended. Not compared are hashes once a server has chosen the id of a lease, which
-//! stands in the keys that hang on it: the two choose differently, and half of the scripts leave them no choice.
+//! - Both servers cache the hashes of their last ten compactions. A hash that only one of them has cached is not compared.
+//! - If no key is visible at a revision, etcd's hash includes what its compaction has not removed yet, so the request is
+//!   repeated until the compaction has finished.
+//! - Hashes cover lease IDs, so they are not compared once the servers have generated one. Half of the scripts choose all IDs.
+//! - etcd's hash can be wrong at a revision that recreates a key (`recreated.rs`).
 
 use super::Run;
 use crate::catalog::Rpc;
@@ -34,6 +34,9 @@ impl Run {
             }
             let is_same = (is_own_lease_known || hash(&ours) == hash(&theirs))
                 && number(&ours, "compact_revision") == number(&theirs, "compact_revision");
+            if !is_same && self.recreates_key(number(&ours, "hash_revision").unwrap_or(0)).await {
+                return None;
+            }
             let is_ours_alone = is_remembered(&theirs, &ours);
             if is_ours_alone && began.elapsed() > REMEMBERED_WITHIN {
                 return None;
