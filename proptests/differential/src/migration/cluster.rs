@@ -111,7 +111,8 @@ pub(super) async fn connect(port: u16) -> Option<Client> {
     if let Ok(token) = log_in(&client, "root", PASSWORD).await {
         client = client.with_token(&token);
     }
-    let read = pb::RangeRequest { key: "a".into(), count_only: true, ..Default::default() };
+    // No history writes this key. A read of a leased key would release its lease from the target's standby.
+    let read = pb::RangeRequest { key: "ready".into(), count_only: true, ..Default::default() };
     client.ask::<pb::RangeResponse>("Range", &read).await.ok().map(|_| client)
 }
 
