@@ -144,7 +144,9 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
         while !phase.has_ended() {
             match timeout(POLL_INTERVAL * 10, feed.next()).await {
                 Err(_) => {}
-                Ok(Some(WatchResponse::Events { events, .. })) => next = record(member, &event_log, events),
+                Ok(Some(WatchResponse::Events { events, .. })) => {
+                    next = record(member, &event_log, next, events)
+                }
                 Ok(Some(WatchResponse::Compacted { compact_revision, .. })) => {
                     next = compact_revision;
                     break;
@@ -158,10 +160,16 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
 }
 
 /// Records `events` and returns the next revision to receive.
-fn record(member: usize, event_log: &EventLog, events: Vec<WatchEvent>) -> i64 {
+///
+/// # Panics
+/// Panics if an event is before `from`. A member that kept repeating events would otherwise make the run endless.
+fn record(member: usize, event_log: &EventLog, from: i64, events: Vec<WatchEvent>) -> i64 {
     let mut revisions: BTreeMap<i64, Vec<WatchEvent>> = BTreeMap::new();
     for event in events {
-        revisions.entry(event.kv.mod_revision).or_default().push(event);
+        let revision = event.kv.mod_revision;
+        let how = || format!("member {member} sent revision {revision} to a reader that awaits {from}");
+        assert!(revision >= from, "{}", Promise::WatchUnique.broken(how()));
+        revisions.entry(revision).or_default().push(event);
     }
     let next = revisions.keys().next_back().expect("a response has events") + 1;
     for (revision, events) in revisions {
@@ -186,5 +194,15 @@ mod tests {
         let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(other)).unwrap_err();
         let text = panic.downcast_ref::<String>().unwrap();
         assert_eq!(Promise::of(text), Some(Promise::SameHistory), "{text}");
+    }
+
+    #[test]
+    fn detects_repeated_revision() {
+        let event_log = EventLog::default();
+        let receive = |from| record(0, &event_log, from, vec![event(fresh("k", "a", 2))]);
+        let next = receive(1);
+        let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| receive(next))).unwrap_err();
+        let text = panic.downcast_ref::<String>().unwrap();
+        assert_eq!(Promise::of(text), Some(Promise::WatchUnique), "{text}");
     }
 }
