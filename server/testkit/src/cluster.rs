@@ -2,6 +2,7 @@
 
 use super::{Process, eventually, free_port};
 use detcd_member::peer::pb::InspectResponse;
+use rustix::process::Signal;
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -79,6 +80,13 @@ impl Cluster {
         for member in self.members.iter_mut().filter(|member| !member.is_running()) {
             member.start();
         }
+    }
+
+    /// Kills the running members as a power failure does: none can react to the end of another.
+    pub fn kill_all(&mut self) {
+        let running = Vec::from_iter(self.members.iter_mut().filter(|member| member.is_running()));
+        running.iter().for_each(|member| member.signal(Signal::STOP));
+        running.into_iter().for_each(Process::kill);
     }
 
     /// Who leads, as the leader itself says.

@@ -39,7 +39,7 @@ pub(crate) async fn is_isolated(member: &mut Process) {
 }
 
 fn stop_all(cluster: &mut Cluster) {
-    cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Process::kill);
+    cluster.kill_all();
 }
 
 /// Every path below `dir`, with the time of its last change.

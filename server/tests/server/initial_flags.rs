@@ -76,7 +76,7 @@ async fn restart_ignores_initial_flags_with_warning() {
 async fn members_reconnect_without_initial_flags() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[0].kv().put(put("key", "value")).await.unwrap();
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     for member in &mut cluster.members {
         member.remove_flags("--initial-");
         member.start();

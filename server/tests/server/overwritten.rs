@@ -241,7 +241,7 @@ async fn repair_sets_aside_segments_of_another_copy() {
         let large = async || cluster.members[2].kv().put(put("large", vec![7; 200_000])).await.ok();
         eventually("a put", large).await;
     }
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     cluster.members[..2].iter_mut().for_each(wipe);
     for (member, backup) in cluster.members.iter_mut().zip(&backups) {
         copy(&backup.join("."), &member.data_dir);

@@ -87,7 +87,10 @@ async fn survives_each_disaster(mut cluster: Cluster) {
     let check = |dir: &Path| run(detcd().args(["recover", "check", "--", "--data-dir"]).arg(dir)).unwrap();
     // The second restore has no trace of the first.
     for (line, is_wiped, keys) in [("quorum", false, 2), (&restore, false, 1), (&restore, true, 1)] {
-        cluster.members.iter_mut().for_each(if is_wiped { wipe } else { Process::kill });
+        cluster.kill_all();
+        if is_wiped {
+            cluster.members.iter_mut().for_each(wipe);
+        }
         refuses(&cluster.members[1], "join --timeout 1s", "no other member responds");
         let first = &mut cluster.members[0];
         let before = replaced(first);
@@ -154,7 +157,7 @@ async fn join_repairs_independent_restores_and_old_flags_still_work() {
     let mut cluster = Cluster::of_three(&[]).await;
     write(&cluster.members[0], "k").await;
     let restore = format!("restore {}", save(&cluster.members[0]));
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     refuses(&cluster.members[0], "restore /dev/null", "checksum");
     cluster.members.iter().for_each(|member| drop(recover(member, &restore).unwrap()));
     cluster.members[0].start();
@@ -300,7 +303,7 @@ async fn unreadable_value_rejects_survivor_without_modifying_files() {
     let value = "unreadable ".repeat(100);
     eventually("a put", async || cluster.members[0].kv().put(put("k", value.clone())).await.ok()).await;
     is_whole(&cluster, 1).await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let survivor = &mut cluster.members[0];
     // A recovery moves the value from the WAL to a value file.
     recover(survivor, "quorum").unwrap();
@@ -344,7 +347,7 @@ async fn quorum_recovery_from_removed_member_requires_force() {
 async fn join_rejects_split_survivors_and_foreign_data_dir() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let [survivors @ .., third] = &mut cluster.members[..] else { unreachable!() };
     third.flags.push(format!("--data-dir={}", survivors[0].data_dir.display()));
     ["check", "quorum", "join"].into_iter().for_each(|line| refuses(third, line, "belongs to m1="));

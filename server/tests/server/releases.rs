@@ -57,7 +57,7 @@ async fn opens(release: &str, name: &str, size: usize) {
     assert!(queries.len() > 20);
     // The second start reads what the first one wrote.
     for start in 0..2 {
-        cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Process::kill);
+        cluster.kill_all();
         cluster.start_all();
         for member in &cluster.members {
             member.ready().await;

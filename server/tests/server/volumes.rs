@@ -79,7 +79,7 @@ async fn keys_survive(mut cluster: Cluster) {
     cluster.members[0].start();
     write(&cluster.members[1], "other").await;
     is_whole(&cluster, KEYS).await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     assert!(cluster.members.iter().all(converts_to_format_3));
 }
 
@@ -201,7 +201,7 @@ async fn intact_member_keeps_history_and_raises_alarm_on_fork() {
     assert!(report.contains("CRITICAL split_cluster on"), "{report}");
 
     // It remembers that without any peer.
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let intact = &mut cluster.members[0];
     assert!(intact.data_dir.join("member/conflict").exists());
     intact.start();
@@ -360,7 +360,7 @@ async fn removed_member_waits_for_peers_to_rejoin() {
     cluster.members[1].start();
     fill(&cluster.members[1]).await;
     is_whole(&cluster, KEYS).await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let member = &mut cluster.members[1];
     mount(member);
     // As a member leaves it that has learned of its removal.

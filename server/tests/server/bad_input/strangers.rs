@@ -89,7 +89,7 @@ async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>)
         }
     })
     .await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let (disk, dir) = (real_disk(), cluster.members[leader].data_dir.join("member/snap"));
     let newest = snapshot_file::list(&*disk, &dir).await.unwrap().pop().unwrap();
     let (meta, state) = snapshot_file::read(&*disk, &dir, newest).await.unwrap();

@@ -35,7 +35,7 @@ async fn cluster_grows_under_load_and_restarts() {
     let acknowledged: i64 = puts.await.unwrap();
     cluster.agreed().await;
     // They find each other again by what they know, whatever the flags of their first starts say.
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     cluster.start_all();
     for member in &cluster.members {
         member.ready().await;

@@ -49,7 +49,7 @@ async fn member_removed_while_down_exits_after_restart() {
     let mut member = cluster.members.remove(2);
     member.kill();
     remove(&cluster.members[0], id_of(&member, &cluster.members[0]).await).await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     cluster.start_all();
     cluster.members[0].ready().await;
     member.start();

@@ -29,7 +29,7 @@ async fn lost_quorum() -> (Cluster, [Process; 2]) {
     AuthClient::new(member.channel()).user_add(alice).await.unwrap();
     // All have all of it, so whoever is left does.
     cluster.agreed().await;
-    cluster.members.iter_mut().for_each(Process::kill);
+    cluster.kill_all();
     let others = [cluster.members.remove(0), cluster.members.remove(0)];
     (cluster, others)
 }
