@@ -42,13 +42,17 @@ fn duration(name: &'static str, help: &'static str) -> Arg {
     option(name, "DURATION", help).value_parser(parse)
 }
 
-fn cutover_flags() -> [Arg; 7] {
+fn cutover_flags() -> [Arg; 8] {
     [
         switch("cutover", "Move the clients to the target. --from and --to must name every member")
             .conflicts_with_all(["once", "wait"]),
         switch("abort", "Undo an interrupted cutover").conflicts_with_all(["once", "wait", "dry-run"]),
         switch("yes", "Do not ask for confirmation"),
         option("stop-command", "COMMAND", "Shell command that disables and kills every member of etcd"),
+        switch(
+            "bind-during-stop",
+            "Bind each address as soon as etcd frees it. The stop command must not wait for free ports",
+        ),
         option(
             "start-command",
             "COMMAND",
@@ -148,6 +152,7 @@ pub(super) fn validate(mode: Mode, matches: &ArgMatches, variables: &Variables) 
         is_dry_run: mode == Mode::DryRun,
         is_confirmed: is_set(matches, "yes"),
         stop_command: text("stop-command"),
+        binds_during_stop: is_set(matches, "bind-during-stop"),
         start_command: text("start-command"),
         lag_max: duration("max-lag", 500),
         step_timeout: duration("step-timeout", 30_000),

@@ -85,7 +85,8 @@ cutover() {
   {
     trap : INT
     result=0
-    "$DETCD" migrate --from "$from" --to "$to" --cutover --stop-command "$self stop" --start-command "$self start" "$@" 2>&1 || result=$?
+    "$DETCD" migrate --from "$from" --to "$to" --cutover --stop-command "$self stop" --bind-during-stop \
+      --start-command "$self start" "$@" 2>&1 || result=$?
     echo $result >"$scratch/result"
   } | tee -i "$scratch/log"
   if grep -q 'THE REPLAY HAS STOPPED\|the target \(already \)\?serves the clients' "$scratch/log"; then everywhere settle-host || true; fi

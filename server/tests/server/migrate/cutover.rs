@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 use tonic::Code;
 
 /// The old cluster and its shadow, with one member each.
@@ -211,6 +212,39 @@ async fn cutover_rolls_back_if_old_cluster_keeps_running() {
         assert!(log.contains("THE REPLAY HAS STOPPED"), "{log}");
         assert_eq!(host.write("later").await, old_id);
         host.shadow().kv().put(put("a", "b")).await.unwrap_err();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn address_is_bound_during_stop_command_only_on_request() {
+    for (binds, exit_status) in [(false, 0), (true, 0), (true, 1)] {
+        let mut host = Host::new().await;
+        let old_id = host.write("first").await;
+        let ((stopping, stop_flag), (starting, start_flag)) = (host.request("stop"), host.request("start"));
+        let stop_flag = format!(
+            "{stop_flag}; while [ -e '{}' ]; do sleep 0.1; done; exit {exit_status}",
+            stopping.display()
+        );
+        let cutover = done(host.cutover(&[&stop_flag, &start_flag, &format!("--bind-during-stop={binds}")]));
+        let operator = async {
+            eventually("the stop command", || async { stopping.exists().then_some(()) }).await;
+            host.clusters[0].members[0].kill();
+            let address = host.public_url.trim_start_matches("http://");
+            if binds {
+                eventually("the bound address", || async { TcpStream::connect(address).await.ok() }).await;
+            } else {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                TcpStream::connect(address).await.unwrap_err();
+            }
+            std::fs::remove_file(&stopping).unwrap();
+            if exit_status != 0 {
+                eventually("the start command", || async { starting.exists().then_some(()) }).await;
+                host.clusters[0].start_all();
+            }
+        };
+        let ((succeeded, log), ()) = tokio::join!(cutover, operator);
+        assert_eq!(succeeded, exit_status == 0, "{log}");
+        assert_eq!(host.write("later").await != old_id, succeeded, "{log}");
     }
 }
 

@@ -244,6 +244,10 @@ impl Command {
 
     /// The operator's command may miss a member and still report success.
     async fn stop_etcd(&self, gate: Gate) -> bool {
+        // `--bind-during-stop`.
+        if self.world.draw(2) == 0 {
+            self.request_addresses(gate);
+        }
         let missed = if self.world.goes_wrong(4) { self.world.draw(HOSTS as u64) as usize } else { HOSTS };
         for host in (0..HOSTS).filter(|host| *host != missed) {
             // A watch stream delivers its events before it ends.
@@ -268,8 +272,12 @@ impl Command {
         self.world.state().hosts.iter().all(|host| host.detcd_has_address)
     }
 
-    async fn take_addresses(&self, gate: Gate) -> bool {
+    fn request_addresses(&self, gate: Gate) {
         self.world.state().hosts.iter_mut().for_each(|host| host.requested_by = Some(gate.attempt));
+    }
+
+    async fn take_addresses(&self, gate: Gate) -> bool {
+        self.request_addresses(gate);
         while !self.holds_all() && self.world.bug != Some(Bug::OpensWithoutAddresses) {
             sleep_ms(5).await;
         }

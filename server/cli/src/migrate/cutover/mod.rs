@@ -30,6 +30,8 @@ pub(super) struct Options {
     /// `--yes`.
     pub(super) is_confirmed: bool,
     pub(super) stop_command: Option<String>,
+    /// Not the default, because a stop command may wait until etcd's ports are free.
+    pub(super) binds_during_stop: bool,
     pub(super) start_command: Option<String>,
     pub(super) lag_max: Duration,
     pub(super) step_timeout: Duration,

@@ -21,7 +21,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 impl Steps<'_> {
     /// A stopping etcd frees its addresses before it ends its streams, on which it still renews leases. So a stream of ours
     /// must end on every member. It also shows a write that is acknowledged between two checks of the fence.
-    pub(super) async fn stop_source(&self, claim: Claim) -> Result<(), Error> {
+    pub(super) async fn stop_source(&mut self, claim: Claim) -> Result<(), Error> {
+        // Clients wait at a bound address. Patroni can demote its primary at once if every address refuses it.
+        if self.options.binds_during_stop {
+            let hold = async |member: &Member| members::hold(&member.cluster, claim.gate.attempt).await;
+            self.holds = try_join_all(self.reviewed().target.all.iter().map(hold)).await?;
+        }
         let (members, next) = (&self.reviewed().source.all, self.drained().revision + 1);
         let streams = try_join_all(members.iter().map(|member| watch_from(&member.cluster, next))).await?;
         let command = self.options.stop_command.as_ref().expect("it was reviewed");
@@ -42,6 +47,7 @@ impl Steps<'_> {
         self.while_drained(claim, async { tokio::try_join!(run, ended) }).await.map(drop)
     }
 
+    /// Always asks again, because a member that has restarted since `stop_source` has released its addresses.
     pub(super) async fn take_addresses(&mut self, claim: Claim) -> Result<(), Error> {
         let take = async |member: &Member| {
             let mut stream = members::hold(&member.cluster, claim.gate.attempt).await?;
