@@ -92,6 +92,21 @@ async fn endpoint_status_watch_repeats_until_interrupted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn zero_command_timeout_opens_no_connection() {
+    let (cluster, dir) = (Cluster::of(1, &[]), tempfile::tempdir().unwrap());
+    let listener =
+        std::net::TcpListener::bind(cluster.members[0].client_url.trim_start_matches("http://")).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    for line in ["put a 1", "get a --stream", "lease keep-alive --once 7", "snapshot save backup.db"] {
+        let mut command = ctl(&cluster, &["--command-timeout=0"]);
+        command.args(line.split(' ')).current_dir(&dir);
+        let (code, printed) = said(command).await;
+        assert!(code != 0 && printed.contains("context deadline exceeded"), "{line}: {printed}");
+        assert!(listener.accept().is_err(), "{line} has connected");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn watch_fails_without_leader() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[1].kill();

@@ -24,6 +24,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A token that is rejected this often is not stale by chance.
 const LOG_INS_MAX: u32 = 3;
 
+/// Returns `None` after `--command-timeout`. As in etcdctl, a timeout of zero sends nothing, whereas tokio's would
+/// run the work until the next timer tick.
+pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    if limit.is_zero() { None } else { timeout(limit, work).await.ok() }
+}
+
 /// Whether a call can be made twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Times {
@@ -123,10 +129,9 @@ impl Session {
         call: impl AsyncFn(Member, Q) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
         let answer_max = self.settings.answer_max;
-        match timeout(answer_max, self.ask_for_long(times, question, call)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(self.too_late()),
-        }
+        within(answer_max, self.ask_for_long(times, question, call))
+            .await
+            .unwrap_or_else(|| Err(self.too_late()))
     }
 
     /// That no answer came in time, and why.

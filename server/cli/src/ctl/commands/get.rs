@@ -6,10 +6,9 @@ use crate::ctl::failure::{BAD_FEATURE, Failure};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
 use crate::ctl::key_range::range;
-use crate::ctl::session::{Member, Session, Times};
+use crate::ctl::session::{Member, Session, Times, within};
 use detcd_member::pb::range_request::{SortOrder, SortTarget};
 use detcd_member::pb::{RangeRequest, RangeResponse};
-use tokio::time::timeout;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "get",
@@ -150,8 +149,5 @@ async fn in_pieces(session: &mut Session, request: RangeRequest) -> Result<Range
         }
         Ok(all)
     };
-    match timeout(answer_max, all).await {
-        Ok(answer) => answer,
-        Err(_) => Err(session.too_late()),
-    }
+    within(answer_max, all).await.unwrap_or_else(|| Err(session.too_late()))
 }

@@ -7,9 +7,8 @@ use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
 use crate::ctl::go_parse::number;
 use crate::ctl::output;
-use crate::ctl::session::{Session, Times};
+use crate::ctl::session::{Session, Times, within};
 use detcd_member::pb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
-use tokio::time::timeout;
 use tonic::Status;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
@@ -111,10 +110,8 @@ async fn keep_alive(mut call: Call) -> Result<(), Failure> {
     let mut session = Session::open(&mut call).await?;
     if call.given.is_on("once") {
         let answer_max = session.settings.answer_max;
-        let answer = match timeout(answer_max, renew(&mut session, id)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(session.too_late()),
-        };
+        let answer =
+            within(answer_max, renew(&mut session, id)).await.unwrap_or_else(|| Err(session.too_late()));
         let answer = answer.map_err(|failure| failure.code(BAD_CONNECTION))?;
         if answer.ttl <= 0 {
             let gone = Failure::from(Status::not_found("etcdserver: requested lease not found"));

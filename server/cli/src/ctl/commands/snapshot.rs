@@ -4,13 +4,12 @@ use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{Failure, INTERRUPTED};
 use crate::ctl::go_format::system_error;
 use crate::ctl::output;
-use crate::ctl::session::{Member, Session, Times};
+use crate::ctl::session::{Member, Session, Times, within};
 use detcd_embed::status_line;
 use detcd_member::disk::durable;
 use detcd_member::pb::SnapshotRequest;
 use std::fs;
 use std::io::Write;
-use tokio::time::timeout;
 
 /// What stands behind whole pages, each of which is a multiple of that.
 const CHECKSUM_BYTES: u64 = 32;
@@ -50,10 +49,9 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     // It takes as long as it takes, unless a time is given.
     let saved = match call.given.has("command-timeout") {
         false => write(&mut session, &part).await,
-        true => match timeout(session.settings.answer_max, write(&mut session, &part)).await {
-            Ok(saved) => saved,
-            Err(_) => Err(session.too_late()),
-        },
+        true => within(session.settings.answer_max, write(&mut session, &part))
+            .await
+            .unwrap_or_else(|| Err(session.too_late())),
     };
     let renamed = saved.and_then(|version| match durable::rename(part.as_ref(), path.as_ref()) {
         Ok(()) => Ok(version),
