@@ -34,6 +34,8 @@ func (p *page) screenshot(name string) {
 func (p *page) click(selector, label string) {
 	p.t.Helper()
 	found := fmt.Sprintf("Array.from(document.querySelectorAll(%s)).find((one) => one.innerText.includes(%s))", quoted(selector), quoted(label))
+	// A closed dialog stays in the page until its close event, and would have the same ID as the next one.
+	p.until("!document.querySelector('#change:not([open])')")
 	p.until(found)
 	ask[bool](p, found+".click(), true")
 }
