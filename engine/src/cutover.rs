@@ -26,7 +26,9 @@ use crate::ids::{ClusterId, LeaseId};
 
 /// The upper 34 bits of the ID of a record's lease.
 const RECORD_TAG: u64 = 0xdecd_6a7e_c000_0000;
-const RECORD_CLUSTER_MASK: u64 = (1 << 30) - 1;
+const RECORD_CLUSTER_BITS: u32 = 22;
+const RECORD_CLUSTER_MASK: u64 = (1 << RECORD_CLUSTER_BITS) - 1;
+const RECORD_ATTEMPT_MASK: u64 = 0xff << RECORD_CLUSTER_BITS;
 
 /// A persistent marker for an unfinished switch, during which this etcd cluster may have stopped serving at
 /// its client addresses.
@@ -48,12 +50,15 @@ impl Record {
     /// The record that this lease stores, or `None` for an application's lease.
     pub fn of_lease(LeaseId(id): LeaseId) -> Option<Record> {
         let id = id.cast_unsigned();
-        (id & !RECORD_CLUSTER_MASK == RECORD_TAG).then_some(Record(id & RECORD_CLUSTER_MASK))
+        (id & !(RECORD_ATTEMPT_MASK | RECORD_CLUSTER_MASK) == RECORD_TAG)
+            .then_some(Record(id & RECORD_CLUSTER_MASK))
     }
 
-    /// The lease that stores this record.
-    pub fn lease(self) -> LeaseId {
-        LeaseId((RECORD_TAG | self.0).cast_signed())
+    /// The lease that stores this record. Each attempt has its own, so that a delayed revocation from an
+    /// earlier run cannot delete it.
+    pub fn lease(self, gate: Gate) -> LeaseId {
+        let attempt = u64::from(gate.attempt) << RECORD_CLUSTER_BITS & RECORD_ATTEMPT_MASK;
+        LeaseId((RECORD_TAG | attempt | self.0).cast_signed())
     }
 }
 
@@ -366,8 +371,9 @@ mod tests {
     #[test]
     fn record_encoding_is_stable() {
         let (record, lease) =
-            (Record::of(ClusterId(0xffff_ffff_4000_0007)), LeaseId(0xdecd_6a7e_c000_0007_u64.cast_signed()));
-        assert_eq!((record.lease(), Record::of_lease(lease)), (lease, Some(record)));
+            (Record::of(ClusterId(0xffff_ffff_ffc0_0007)), LeaseId(0xdecd_6a7e_c140_0007_u64.cast_signed()));
+        let gate = Gate { phase: Phase::Shadow, attempt: 0x105 };
+        assert_eq!((record.lease(gate), Record::of_lease(lease)), (lease, Some(record)));
         for id in [0, 7, -1, 0xdecd_6a7e_8000_0007_u64.cast_signed()] {
             assert_eq!(Record::of_lease(LeaseId(id)), None);
         }

@@ -113,7 +113,7 @@ impl Command {
                 assert_eq!(world.state().stale, None, "a stale etcd was opened");
                 self.change_fences(gate, false).await
             }
-            (Step::Forget, _) => self.send(async move { world.store_record(None, gate).await }).await,
+            (Step::Forget, _) => self.store_record(None, gate).await,
             _ => unreachable!("{step:?} sets the gate or ends the run"),
         };
         if succeeds { Outcome::Succeeded } else { Outcome::Failed }
@@ -138,12 +138,16 @@ impl Command {
         Outcome::Recalled(record, self.world.detcd_keys().await.len() as i64)
     }
 
+    /// The command lists the records itself, so a delayed revocation names a lease that existed during its run.
+    async fn store_record(&self, record: Option<Record>, gate: Gate) -> bool {
+        let (world, listed) = (self.world.clone(), self.world.record_leases().await);
+        self.send(async move { world.store_record(listed, record, gate).await }).await
+    }
+
     async fn record(&mut self, record: Record, gate: Gate) -> bool {
-        let world = self.world.clone();
         self.has_recorded = true;
         gate.phase == Phase::Closed
-            || self.send(async move { world.store_record(Some(record), gate).await }).await
-                && self.world.read_gate().await == gate
+            || self.store_record(Some(record), gate).await && self.world.read_gate().await == gate
     }
 
     async fn identify(&self) -> Outcome {
@@ -215,7 +219,8 @@ impl Command {
         let writes =
             missing.iter().map(|key| world.replay(Request::Put(put(&key.clone().into(), "".into()))));
         // A replay revokes every lease that the source lacks.
-        join_all(writes).await.into_iter().all(|is_taken| is_taken) && world.store_record(None, gate).await
+        join_all(writes).await.into_iter().all(|is_taken| is_taken)
+            && world.store_record(world.record_leases().await, None, gate).await
     }
 
     /// Whether a member that is still watched shows that etcd has left its drained state.

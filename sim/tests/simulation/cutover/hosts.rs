@@ -4,7 +4,7 @@
 use super::{Bug, sleep_ms};
 use detcd_engine::cutover::{Record, Sighting};
 use detcd_engine::gate::{AddressUse, Gate, Phase};
-use detcd_engine::ids::ClusterId;
+use detcd_engine::ids::{ClusterId, LeaseId};
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{
     AlarmRequest, LeaseGrantRequest, RangeRequest, Reply, Request, RequestError, Response,
@@ -229,31 +229,42 @@ impl World {
     }
 
     pub(super) async fn stored_record(&self) -> Option<Record> {
+        self.record_leases().await.pop().and_then(Record::of_lease)
+    }
+
+    pub(super) async fn record_leases(&self) -> Vec<LeaseId> {
         match self
             .ask(|member| member.for_migration(), Request::LeaseLeases)
             .await
             .map(|reply| reply.response)
         {
-            Ok(Response::LeaseLeases(ids)) => ids.into_iter().find_map(Record::of_lease),
+            Ok(Response::LeaseLeases(ids)) => {
+                ids.into_iter().filter(|id| Record::of_lease(*id).is_some()).collect()
+            }
             other => panic!("{other:?}"),
         }
     }
 
-    /// Replaces the stored record, as a run with this gate does. Returns false if the phase has changed.
-    pub(super) async fn store_record(&self, record: Option<Record>, gate: Gate) -> bool {
+    /// Replaces the `listed` records, as a run with this gate does. Returns false if the phase has changed.
+    pub(super) async fn store_record(
+        &self,
+        listed: Vec<LeaseId>,
+        record: Option<Record>,
+        gate: Gate,
+    ) -> bool {
         let as_writer: fn(MemberHandle) -> MemberHandle =
             if gate.is_open() { |member| member.for_migration() } else { |member| member.for_replay() };
-        if let Some(stored) = self.stored_record().await
-            && self.ask(as_writer, Request::LeaseRevoke(stored.lease())).await.err() == Some(Gate::REJECTION)
-        {
-            return false;
+        for id in listed {
+            if self.ask(as_writer, Request::LeaseRevoke(id)).await.err() == Some(Gate::REJECTION) {
+                return false;
+            }
         }
         let Some(record) = record else {
             let has_record = self.stored_record().await.is_some();
             self.state().has_record = has_record;
             return true;
         };
-        let grant = LeaseGrantRequest { id: record.lease(), ttl_secs: Record::TTL_SECS };
+        let grant = LeaseGrantRequest { id: record.lease(gate), ttl_secs: Record::TTL_SECS };
         self.state().has_record = true;
         let granted = self.ask(as_writer, Request::LeaseGrant(grant)).await;
         self.state().has_record = true;

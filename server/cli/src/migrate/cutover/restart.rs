@@ -34,7 +34,7 @@ impl Steps<'_> {
         self.at_detcd(async |detcd| {
             let writer = as_writer(detcd, claim);
             revoke_records(&writer).await?;
-            let grant = LeaseGrantRequest { id: record.lease().0, ttl: Record::TTL_SECS };
+            let grant = LeaseGrantRequest { id: record.lease(claim.gate).0, ttl: Record::TTL_SECS };
             writer.lease().lease_grant(grant).await.at(detcd.name)?;
             if gate::require(detcd, None).await?.gate == claim.gate {
                 Ok(())
@@ -175,8 +175,8 @@ async fn records(detcd: &Cluster) -> Result<Vec<Record>, Error> {
 }
 
 async fn revoke_records(detcd: &Cluster) -> Result<(), Error> {
-    for record in records(detcd).await? {
-        detcd.revoke(record.lease().0).await?;
+    for id in detcd.lease_ids().await?.into_iter().filter(|id| Record::of_lease(LeaseId(*id)).is_some()) {
+        detcd.revoke(id).await?;
     }
     Ok(())
 }
