@@ -21,12 +21,13 @@ pub(super) struct Issued<'c, 'a> {
 pub(super) fn by_trusted_cas<'c, 'a>(
     roots: &[X509Certificate<'a>],
     presented: &'c [X509Certificate<'a>],
+    signatures: &PathSignatures,
 ) -> Issued<'c, 'a> {
     let mut seen: BTreeSet<&[u8]> = roots.iter().map(X509Certificate::as_raw).collect();
     let mut remaining: Vec<_> =
         presented.iter().filter(|certificate| seen.insert(certificate.as_raw())).collect();
     let mut issuers: Vec<_> = roots.iter().map(|root| (root, true)).collect();
-    let (signatures, mut certificates, mut cause) = (PathSignatures::default(), Vec::new(), None);
+    let (mut certificates, mut cause) = (Vec::new(), None);
     while let Some((issuer, is_anchor)) = issuers.pop() {
         // The path length depends on the path, and is left to the policy.
         let may_issue = check_issuer(issuer, 0, is_anchor);

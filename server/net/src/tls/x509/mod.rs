@@ -21,6 +21,7 @@ pub(super) use signature::{check_key, schemes, verify_tls12, verify_tls13};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error, OtherError};
+use signature::PathSignatures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as StdError;
 use x509_parser::prelude::X509Certificate;
@@ -67,18 +68,21 @@ impl Roots {
         let candidates = subjects.into_iter().filter_map(|subject| self.0.get(subject)).flatten();
         let roots: Vec<_> =
             candidates.map(|der| parse(der).expect("roots are parsed when they are loaded")).collect();
-        let issued = issued::by_trusted_cas(&roots, intermediates);
-        let signatures = signature::PathSignatures::default();
+        let (selection, search) = (PathSignatures::default(), PathSignatures::default());
+        let issued = issued::by_trusted_cas(&roots, intermediates, &selection);
         let validator = Validator::with_policy_and_backend(
             roots.into_iter().collect(),
             policy::Policy { purpose, now },
-            &signatures,
+            &search,
         );
         let Err(failures) = validator.validate(leaf, &issued.certificates.into_iter().cloned().collect())
         else {
             return Ok(());
         };
-        let reason = failures.first().map(ToString::to_string).or_else(|| signatures.unsupported());
+        // A limit comes first, because a path that was not tried may be valid.
+        let limit = selection.exceeded_limit().or_else(|| search.exceeded_limit());
+        let reason =
+            limit.or_else(|| failures.first().map(ToString::to_string)).or_else(|| search.unsupported());
         Err(reason.or(issued.cause).map_or(CertificateError::UnknownIssuer.into(), rejection))
     }
 }

@@ -35,6 +35,12 @@ impl PathSignatures {
         self.unsupported.get().cloned()
     }
 
+    /// The error to report if a check was skipped because of `CHECKS_MAX`.
+    pub(super) fn exceeded_limit(&self) -> Option<String> {
+        (self.checks.load(Ordering::Relaxed) > CHECKS_MAX)
+            .then(|| format!("x509: the chain needs more than {CHECKS_MAX} signature checks"))
+    }
+
     pub(super) fn is_signed_by(
         &self,
         certificate: &X509Certificate<'_>,
@@ -61,7 +67,7 @@ impl SignatureVerifier for PathSignatures {
         signature: &[u8],
     ) -> Result<(), CryptoError> {
         if self.checks.fetch_add(1, Ordering::Relaxed) >= CHECKS_MAX {
-            return Err(self.reject(format!("x509: the chain needs more than {CHECKS_MAX} signature checks")));
+            return Err(CryptoError::VerificationFailed);
         }
         check_key(key).map_err(|cause| self.reject(format!("x509: issuer: {cause}")))?;
         let candidates: Vec<_> =
