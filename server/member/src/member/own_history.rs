@@ -46,17 +46,22 @@ impl OwnHistory {
         self.parts.last().map_or(0, History::last_index)
     }
 
-    /// I17: a manifest may be of another history than the WAL, so the WAL decides whether there is a fork. If it cannot, the
-    /// newest part does.
+    /// I17: a manifest may be of another history than the WAL, so the WAL decides whether there is a fork. If
+    /// it cannot, a fork counts unless another part matches `other` at that index.
     pub(super) fn compare(&self, other: &History) -> Relation {
         let relations = || self.parts.iter().map(|part| part.compare(other));
         let newest = relations().next_back().unwrap_or(Relation::Unknown);
         let Some(fork) = relations().find(|relation| relation.fork_index().is_some()) else { return newest };
-        let logged = self.logged.as_ref().map(|logged| logged.compare(other));
-        if logged.filter(|relation| *relation != Relation::Unknown).unwrap_or(newest) == Relation::Prefix {
-            probe!("stray_manifest_met_in_repair");
-            return Relation::Unknown;
-        }
-        fork
+        let matches_at = |index| {
+            self.parts
+                .iter()
+                .any(|part| part.last_index() >= index && part.compare(other) == Relation::Prefix)
+        };
+        let is_stray = match self.logged.as_ref().map(|logged| logged.compare(other)) {
+            Some(Relation::Unknown) | None => relations().filter_map(Relation::fork_index).all(matches_at),
+            Some(relation) => relation == Relation::Prefix,
+        };
+        probe!("stray_manifest_met_in_repair", is_stray);
+        if is_stray { Relation::Unknown } else { fork }
     }
 }
