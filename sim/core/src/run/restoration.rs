@@ -132,7 +132,7 @@ impl Restored {
     /// or fetch the restored state.
     async fn check_no_other_data(&self) -> Result<(), String> {
         let cluster = &self.run.cluster;
-        sleep(self.run.recovery()).await;
+        self.run.let_recover().await;
         if cluster.agreement().raft().waiver().is_some() {
             return self.run.one_history_is_served().await;
         }

@@ -31,8 +31,15 @@ const PIECE_BYTES: u64 = 1024;
 const DELAYS_PER_PIECE: u64 = 10;
 /// The polling interval.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// With much data and a slow network, the recovery time exceeds the time limit of a whole run.
+const UNCONDITIONAL_WAIT_MAX: Duration = Duration::from_secs(240);
 
 impl Run {
+    /// Lets the cluster run before a check that has no condition to wait for.
+    pub(super) async fn let_recover(&self) {
+        sleep(self.recovery().min(UNCONDITIONAL_WAIT_MAX)).await;
+    }
+
     /// Returns the recovery time: the timeout for any wait after the cluster is healed.
     pub(super) fn recovery(&self) -> Duration {
         let (timeouts, besides) = RECOVERY;

@@ -33,7 +33,7 @@ impl Run {
             self.real_volumes_return().await;
         }
         nemesis::end_liveness(&self.cluster, &self.trace);
-        sleep(self.recovery()).await;
+        self.let_recover().await;
         self.followers_keep_up().await?;
         let written =
             join_all(places().map(|place| self.write_marker(place))).await.into_iter().flatten().max();
