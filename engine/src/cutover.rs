@@ -5,7 +5,7 @@
 //!   forward   Review ─ Claim ─ CatchUp ─ Fence ─ Drain ─ Record ─ Stop ─ TakeAddresses ─ Open* ─ Forget
 //!   back      Review ─ Claim ─ CatchUp ─ Record ─ Close ─ Drain ─ Release* ─ (to etcd)
 //!   abort     Cancel ─ (to etcd), or Cancel ─ Forget on the way back
-//!   to etcd   Recall ─ Restart ─ Identify ─ Unfence ─ Forget
+//!   to etcd   Recall ─ Restart ─ Identify ─ Compare ─ Unfence ─ Forget
 //! ```
 //!
 //! A starred step is the point of no return. Only the gate, the fences and the [`Record`] persist between
@@ -19,7 +19,7 @@
 //! Two rules protect etcd (I38):
 //!
 //! 4. etcd is restarted only with the operator's confirmation, and only for a recorded switch.
-//! 5. Clients return only to the recorded cluster, and only if it has every revision that detcd has.
+//! 5. Clients return only to the recorded cluster, and only if it had detcd's keys at detcd's revision.
 
 use crate::gate::{Gate, Phase};
 use crate::ids::{ClusterId, LeaseId};
@@ -119,6 +119,9 @@ pub enum Step {
     Restart,
     /// Wait until an etcd cluster serves at the client addresses, and read its ID and revision.
     Identify,
+    /// Compare the keys of both clusters at detcd's revision. Clients can write to an older etcd directory
+    /// until it passes that revision.
+    Compare,
     /// Block writes to the cluster that `Restart` started, because it is not the expected one.
     FenceWrongCluster,
     /// Supersede this and any other run, and undo `Close`.
@@ -165,6 +168,8 @@ pub enum Outcome {
     Recalled(Option<Record>, i64),
     /// The result of `Identify`.
     Seen(Sighting),
+    /// `Compare` found a difference.
+    Diverged,
 }
 
 /// One run of the command.
@@ -229,7 +234,7 @@ impl Cutover {
         self.revision
     }
 
-    /// Whether the clients may return to this cluster.
+    /// Whether this cluster has the expected ID and revision.
     pub fn accepts(&self, seen: Sighting) -> bool {
         let expected = self.record.or(self.reviewed);
         expected.is_none_or(|record| record == Record::of(seen.cluster)) && seen.revision >= self.revision
@@ -281,8 +286,9 @@ impl Cutover {
                 Some(_) => Step::FenceWrongCluster,
                 None => Step::Done(Verdict::Unfinished),
             },
-            Outcome::Seen(_) if self.is_resuming() => Step::Review,
+            Outcome::Seen(_) if self.record.is_some() => Step::Compare,
             Outcome::Seen(_) => Step::Unfence,
+            Outcome::Diverged => Step::FenceWrongCluster,
             Outcome::Failed | Outcome::SourceDown => self.after_failure(),
         };
     }
@@ -326,6 +332,8 @@ impl Cutover {
             Step::Release => Step::Recall,
             Step::Cancel if is_forward => Step::Recall,
             Step::Restart => Step::Identify,
+            Step::Compare if self.is_resuming() => Step::Review,
+            Step::Compare => Step::Unfence,
             Step::FenceWrongCluster => Step::Done(Verdict::Unfinished),
             Step::Open | Step::Cancel | Step::Unfence => Step::Forget,
             Step::Forget if self.gate.is_open() == is_forward => Step::Done(Verdict::Switched),
@@ -342,9 +350,12 @@ impl Cutover {
             // Continue despite the failure. A restart that fails on one host may still have started a quorum,
             // and the next replay deletes a leftover record.
             Step::Restart | Step::Forget => self.after_success(),
-            Step::Recall | Step::Identify | Step::FenceWrongCluster | Step::Cancel | Step::Unfence => {
-                Step::Done(Verdict::Unfinished)
-            }
+            Step::Recall
+            | Step::Identify
+            | Step::Compare
+            | Step::FenceWrongCluster
+            | Step::Cancel
+            | Step::Unfence => Step::Done(Verdict::Unfinished),
             // If the failed step changes the gate, the cancellation either prevents the change or detects it.
             _ => Step::Cancel,
         }

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const RUNS: usize = 10;
-const STEPS: usize = 19;
+const STEPS: usize = 20;
 const LEASE: LeaseId = LeaseId(1);
 const TTL_SECS: i64 = 2;
 
@@ -37,6 +37,7 @@ enum Bug {
     StartsWithoutAddresses,
     RestartsWithoutRecord,
     OpensAnyEtcd,
+    TrustsRevision,
     WatchesOneMember,
 }
 
@@ -189,6 +190,7 @@ fn each_seeded_bug_is_found() {
         (Bug::StartsWithoutAddresses, "both clusters are writable"),
         (Bug::RestartsWithoutRecord, "without a recorded switch"),
         (Bug::OpensAnyEtcd, "a stale etcd was opened"),
+        (Bug::TrustsRevision, "a stale etcd was opened"),
         (Bug::WatchesOneMember, "acknowledged write"),
     ] {
         let shows = |seed| simulate(seed, Some(bug)).is_err_and(|error| error.contains(symptom));

@@ -7,6 +7,7 @@ use detcd::pb::{self, auth_client::AuthClient, lease_client::LeaseClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, free_port, output, put};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::process::Command;
 use tonic::Code;
 
 async fn lease_count(member: &Process) -> usize {
@@ -28,7 +29,7 @@ async fn start_command_requires_cutover_record_and_confirmation() {
     host.clusters[0].members[0].kill();
     let (old, shadow) = (host.old(), host.shadow());
     assert_ends(migrate(old, shadow, &flags(&["--cutover", "--yes"])), false, "needs every member").await;
-    assert_ends(migrate(old, shadow, &flags(&["--abort"])), false, "waiting for etcd").await;
+    assert_ends(migrate(old, shadow, &flags(&["--abort"])), false, "does not start etcd").await;
     assert_ends(migrate(shadow, old, &flags(&["--cutover", "--yes"])), false, "waiting for etcd").await;
     assert!(!started.exists());
 
@@ -66,6 +67,53 @@ async fn reverse_cutover_opens_only_reviewed_cluster() {
     assert!(succeeded, "{log}");
     host.write("newer").await;
     assert_eq!((count(host.old(), "new").await, lease_count(host.old()).await), (2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reverse_cutover_rejects_older_directory_that_clients_have_advanced() {
+    let mut host = Host::new().await;
+    let dir = tempfile::tempdir().unwrap();
+    assert!(host.operate(host.cutover(&[])).await.0);
+    host.start_old_at(format!("http://127.0.0.1:{}", free_port()));
+    host.old().ready().await;
+    ctl(host.old(), "alarm disarm");
+    host.clusters[0].members[0].kill();
+    assert!(
+        output(Command::new("cp").arg("-R").arg(&host.old().data_dir).arg(dir.path().join("copy")))
+            .status
+            .success()
+    );
+    host.clusters[0].start_all();
+    host.old().ready().await;
+    host.write("new").await;
+
+    // The start command starts the copy, and returns only after clients have written to it.
+    let (started, start) = host.request("start");
+    let start = format!("{start}; while [ -e '{}' ]; do sleep 0.05; done", started.display());
+    let switch = done(migrate(host.shadow(), host.old(), &["--cutover", "--yes", &start]));
+    let start_copy = async {
+        eventually("the start command", || async { started.exists().then_some(()) }).await;
+        host.clusters[0].members[0].kill();
+        let data_dir = host.old().data_dir.clone();
+        fs::rename(&data_dir, dir.path().join("current")).unwrap();
+        fs::rename(dir.path().join("copy"), &data_dir).unwrap();
+        host.start_old_at(host.public_url.clone());
+        host.write("other").await;
+        host.write("other").await;
+        fs::remove_file(&started).unwrap();
+    };
+    let ((succeeded, log), ()) = tokio::join!(switch, start_copy);
+    assert!(!succeeded && log.contains("its keys differ") && log.contains("keep its data"), "{log}");
+    assert_eq!(host.old().kv().put(put("a", "b")).await.unwrap_err().code(), Code::DataLoss);
+    let rerun = |host: &Host| migrate(host.shadow(), host.old(), &["--cutover", "--yes"]);
+    let (succeeded, log) = host.operate(rerun(&host)).await;
+    assert!(!succeeded && log.contains("its keys differ"), "{log}");
+
+    host.clusters[0].members[0].kill();
+    fs::remove_dir_all(&host.old().data_dir).unwrap();
+    fs::rename(dir.path().join("current"), &host.old().data_dir).unwrap();
+    let (succeeded, log) = host.operate(rerun(&host)).await;
+    assert!(succeeded && count(host.old(), "new").await == 1, "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,6 +96,9 @@ impl Command {
             (Step::Review, _) => return self.review(),
             (Step::Recall, _) => return self.recall().await,
             (Step::Identify, _) => return self.identify().await,
+            (Step::Compare, Some(Bug::OpensAnyEtcd | Bug::TrustsRevision)) => true,
+            (Step::Compare, _) if world.state().stale.is_some() => return Outcome::Diverged,
+            (Step::Compare, _) => world.state().etcd_has_quorum(),
             (Step::Confirm, _) => self.intent != Intent::Decline,
             (Step::Restart, _) => self.restart().await,
             (Step::CatchUp, _) => self.catch_up(gate).await,
@@ -311,8 +314,10 @@ impl Command {
         let stale = [
             Sighting { cluster: ETCD_ID, revision: revision - 1 },
             Sighting { cluster: ClusterId(9), revision },
+            // Clients have written to an older directory.
+            Sighting { cluster: ETCD_ID, revision: revision + 1 },
         ];
-        let stale = world.goes_wrong(5).then(|| stale[world.draw(2) as usize]);
+        let stale = world.goes_wrong(5).then(|| stale[world.draw(3) as usize]);
         world.state().stale = stale;
         for host in 0..HOSTS {
             if !self.reach_host().await {

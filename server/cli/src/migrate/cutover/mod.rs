@@ -22,6 +22,11 @@ use steps::Steps;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+const STOP_WARNING: &str =
+    "warning: a stop that is still under way on any host can take the source down again";
+const WRONG_ETCD_REMEDY: &str = "stop it, keep its data directories, because clients may have written to it, and start \
+     etcd from those that took part in this switch";
+
 /// The flags of a cutover.
 #[derive(Clone, Debug)]
 pub(super) struct Options {
@@ -57,10 +62,11 @@ pub(super) async fn run(
         };
     }
     let (mut paused_at, mut errors, mut start_has_failed) = (None, Vec::new(), false);
+    let (mut has_restarted, mut resumed_at) = (false, None);
     loop {
         let step = cutover.step();
         if let Step::Done(verdict) = step {
-            let pause = paused_at.map(|at: Instant| at.elapsed());
+            let pause = paused_at.map(|at: Instant| resumed_at.unwrap_or_else(Instant::now) - at);
             let gates = [report.gate, cutover.gate()];
             return match conclusion(verdict, direction, gates, options.aborts, pause, &errors) {
                 Ok(text) | Err(text) if start_has_failed && verdict != Verdict::Unfinished => Err(format!(
@@ -70,8 +76,15 @@ pub(super) async fn run(
                 result => result,
             };
         }
-        if matches!(step, Step::Fence | Step::Close) {
-            paused_at = Some(Instant::now());
+        match step {
+            Step::Fence | Step::Close => paused_at = Some(Instant::now()),
+            Step::Restart => has_restarted = true,
+            // A following etcd has no fence, so it serves as soon as it runs.
+            Step::Compare if direction == Direction::Back => resumed_at = Some(Instant::now()),
+            _ => {}
+        }
+        if step == Step::Restart && options.aborts {
+            progress.say(STOP_WARNING);
         }
         let since = paused_at.map_or(String::new(), |at| format!(" ({:.2} s)", at.elapsed().as_secs_f64()));
         progress.say(&format!("{}{since}", description(step)));
@@ -82,22 +95,29 @@ pub(super) async fn run(
                 errors.push(error.to_string());
                 errors.extend(matches!(error, Error::Gap(_)).then(|| START_OVER.to_owned()));
                 if step == Step::Stop {
-                    progress.say("warning: a stop that is still under way on another host can take the source down again");
+                    progress.say(STOP_WARNING);
                 }
                 Outcome::Failed
             }
         };
         match outcome {
             Outcome::Failed if step == Step::Restart => start_has_failed = true,
+            Outcome::Failed if step == Step::Identify && !has_restarted => errors.push(
+                "no switch is recorded, so this command does not start etcd; start all its members".to_owned(),
+            ),
             Outcome::Reviewed(_) => start_has_failed = false,
             Outcome::SourceDown => errors.extend(steps.take_obstacle()),
             // The source is down for a known reason.
             Outcome::Succeeded if step == Step::Confirm => errors.clear(),
             Outcome::Seen(seen) if !cutover.accepts(seen) => errors.push(format!(
                 "the wrong etcd runs at the clients' addresses: cluster {} at revision {}, instead of the reviewed one with \
-                 revision {}; stop it, and start etcd from the data directories that took part in this switch",
+                 revision {}; {WRONG_ETCD_REMEDY}",
                 seen.cluster,
                 seen.revision,
+                cutover.revision_min()
+            )),
+            Outcome::Diverged => errors.push(format!(
+                "the wrong etcd runs at the clients' addresses: its keys differ from detcd's at revision {}; {WRONG_ETCD_REMEDY}",
                 cutover.revision_min()
             )),
             _ => {}
@@ -148,8 +168,8 @@ async fn carry_out(
     step_timeout: Duration,
 ) -> Result<Outcome, Error> {
     let step = cutover.step();
-    // No client waits for these, and they take time in proportion to the data.
-    let limit = if matches!(step, Step::Review | Step::Confirm | Step::CatchUp) {
+    // These wait for the operator, or take time in proportion to the data.
+    let limit = if matches!(step, Step::Review | Step::Confirm | Step::CatchUp | Step::Compare) {
         Duration::MAX
     } else {
         step_timeout
@@ -177,6 +197,7 @@ fn description(step: Step) -> &'static str {
         Step::Record(_) => "recording the switch",
         Step::Restart => "starting etcd",
         Step::Identify => "waiting for etcd",
+        Step::Compare => "checking etcd's keys",
         Step::FenceWrongCluster => "fencing the wrong cluster",
         Step::Forget => "deleting the record of the switch",
         Step::CatchUp => "catching up",

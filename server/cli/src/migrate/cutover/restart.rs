@@ -4,8 +4,9 @@ use super::members::Members;
 use super::operator::{self, START_FLAG};
 use super::steps::{ATTEMPT_TIMEOUT, RETRY_INTERVAL, Steps};
 use crate::migrate::gate::{self, Claim};
+use crate::migrate::verify::{Keys, compare_keys};
 use crate::remote::cluster::Cluster;
-use crate::remote::error::{At, Error};
+use crate::remote::error::{At, Error, RETRY_DELAY};
 use detcd_engine::cutover::{Cutover, Direction, Outcome, Record, Sighting};
 use detcd_engine::gate::Phase;
 use detcd_engine::ids::{ClusterId, LeaseId, MemberId};
@@ -13,6 +14,9 @@ use detcd_member::pb::LeaseGrantRequest;
 use detcd_member::url::Url;
 use futures_util::future::{join_all, select_ok, try_join_all};
 use tokio::time::{sleep, timeout};
+
+/// A comparison is repeated this often at most, because etcd's members may still be restarting.
+const COMPARISONS_MAX: u32 = 5;
 
 impl Steps<'_> {
     pub(super) async fn recall(&self) -> Result<Outcome, Error> {
@@ -92,6 +96,41 @@ impl Steps<'_> {
         }
         self.etcd = Some(member);
         Ok(Outcome::Seen(seen))
+    }
+
+    pub(super) async fn compare(&mut self, revision: i64, claim: Claim) -> Result<Outcome, Error> {
+        for _ in 1..COMPARISONS_MAX {
+            match self.compare_once(revision, claim).await {
+                Err(Error::Unreachable(_) | Error::Transient(..)) => sleep(RETRY_DELAY).await,
+                result => return result,
+            }
+        }
+        self.compare_once(revision, claim).await
+    }
+
+    async fn compare_once(&mut self, revision: i64, claim: Claim) -> Result<Outcome, Error> {
+        let etcd = self.identified().clone();
+        // A fenced directory cannot have been written up to this revision, and its clients are waiting.
+        let is_frozen = async {
+            Ok::<_, Error>(
+                !claim.superseded_fences(&etcd).await?.is_empty() && etcd.revision().await? == revision,
+            )
+        };
+        let silent = |_| Error::transient(format!("{} does not respond", etcd.url));
+        if timeout(ATTEMPT_TIMEOUT, is_frozen).await.map_err(silent)?? {
+            return Ok(Outcome::Succeeded);
+        }
+        if etcd.oldest_revision(revision).await? > revision {
+            self.progress.say(&format!(
+                "warning: etcd has compacted revision {revision}, so its keys cannot be compared with detcd's"
+            ));
+            return Ok(Outcome::Succeeded);
+        }
+        let detcd = self.gated().connect().await?;
+        Ok(match compare_keys((&detcd, revision), (&etcd, revision), &mut self.progress).await? {
+            Keys::EqualHash(_) | Keys::Equal => Outcome::Succeeded,
+            Keys::Different(_) => Outcome::Diverged,
+        })
     }
 
     /// The member that `identify` has found.

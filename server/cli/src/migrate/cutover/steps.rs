@@ -120,6 +120,7 @@ impl<'a> Steps<'a> {
             Step::Review => return self.review(cutover).await,
             Step::Recall => return self.recall().await,
             Step::Identify => return self.identify(cutover).await,
+            Step::Compare => return self.compare(cutover.revision_min(), claim).await,
             Step::Confirm => self.confirm_restart().await,
             Step::CatchUp => self.catch_up(claim).await,
             Step::Fence => claim.fence(self.reviewed().source.any()).await,
