@@ -114,6 +114,7 @@ impl Engine {
         if from.is_witness() {
             self.note_witness_vote(&message);
         }
+        let is_rejection = message.reject;
         if let Err(refused) = self.raft.step(from, message) {
             probe!("message_refused");
             match refused {
@@ -126,8 +127,8 @@ impl Engine {
                     self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
                 }
                 // Raise the alarm here, because the follower may run a release that does not detect a second
-                // history.
-                StepRefused::AckBeyondLog { .. } if self.leadership.committed_in_term => {
+                // history. A rejection only repeats the index of a request, and is no evidence of one.
+                StepRefused::AckBeyondLog { .. } if !is_rejection && self.leadership.committed_in_term => {
                     self.verify(|integrity, cx| integrity.raise_alarm(cx, from));
                 }
                 _ => {}
