@@ -24,8 +24,6 @@ use tokio::time::{Instant, timeout};
 
 const STOP_WARNING: &str =
     "warning: a stop that is still under way on any host can take the source down again";
-const WRONG_ETCD_REMEDY: &str = "stop it, keep its data directories, because clients may have written to it, and start \
-     etcd from those that took part in this switch";
 
 /// The flags of a cutover.
 #[derive(Clone, Debug)]
@@ -103,27 +101,33 @@ pub(super) async fn run(
         match outcome {
             Outcome::Failed if step == Step::Restart => start_has_failed = true,
             Outcome::Failed if step == Step::Identify && !has_restarted => errors.push(
-                "no switch is recorded, so this command does not start etcd; start all its members".to_owned(),
+                "no switch is recorded, so this command does not start etcd; start all its members"
+                    .to_owned(),
             ),
             Outcome::Reviewed(_) => start_has_failed = false,
             Outcome::SourceDown => errors.extend(steps.take_obstacle()),
             // The source is down for a known reason.
             Outcome::Succeeded if step == Step::Confirm => errors.clear(),
-            Outcome::Seen(seen) if !cutover.accepts(seen) => errors.push(format!(
-                "the wrong etcd runs at the clients' addresses: cluster {} at revision {}, instead of the reviewed one with \
-                 revision {}; {WRONG_ETCD_REMEDY}",
-                seen.cluster,
-                seen.revision,
-                cutover.revision_min()
-            )),
-            Outcome::Diverged => errors.push(format!(
-                "the wrong etcd runs at the clients' addresses: its keys differ from detcd's at revision {}; {WRONG_ETCD_REMEDY}",
-                cutover.revision_min()
-            )),
-            _ => {}
+            _ => errors.extend(wrong_etcd_error(outcome, &cutover)),
         }
         cutover.advance(outcome);
     }
+}
+
+fn wrong_etcd_error(outcome: Outcome, cutover: &Cutover) -> Option<String> {
+    let revision = cutover.revision_min();
+    let evidence = match outcome {
+        Outcome::Seen(seen) if !cutover.accepts(seen) => format!(
+            "cluster {} at revision {}, instead of the reviewed one with revision {revision}",
+            seen.cluster, seen.revision
+        ),
+        Outcome::Diverged => format!("its keys differ from detcd's at revision {revision}"),
+        _ => return None,
+    };
+    Some(format!(
+        "the wrong etcd runs at the clients' addresses: {evidence}; stop it, keep its data directories, because clients may \
+         have written to it, and start etcd from those that took part in this switch"
+    ))
 }
 
 /// The cluster that has the gate decides the direction. After a switch, the other one may be unreachable.
