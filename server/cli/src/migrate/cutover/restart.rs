@@ -13,10 +13,7 @@ use detcd_engine::ids::{ClusterId, LeaseId, MemberId};
 use detcd_member::pb::LeaseGrantRequest;
 use detcd_member::url::Url;
 use futures_util::future::{join_all, select_ok, try_join_all};
-use tokio::time::{sleep, timeout};
-
-/// A comparison is repeated this often at most, because etcd's members may still be restarting.
-const COMPARISONS_MAX: u32 = 5;
+use tokio::time::{Instant, sleep, timeout};
 
 impl Steps<'_> {
     pub(super) async fn recall(&self) -> Result<Outcome, Error> {
@@ -98,14 +95,18 @@ impl Steps<'_> {
         Ok(Outcome::Seen(seen))
     }
 
+    /// A comparison takes time in proportion to the data, so `--step-timeout` limits only its retries.
     pub(super) async fn compare(&mut self, revision: i64, claim: Claim) -> Result<Outcome, Error> {
-        for _ in 1..COMPARISONS_MAX {
-            match self.compare_once(revision, claim).await {
-                Err(Error::Unreachable(_) | Error::Transient(..)) => sleep(RETRY_DELAY).await,
-                result => return result,
+        let mut first_failure = None;
+        loop {
+            let result = self.compare_once(revision, claim).await;
+            if !matches!(result, Err(Error::Unreachable(_) | Error::Transient(..)))
+                || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.options.step_timeout
+            {
+                return result;
             }
+            sleep(RETRY_DELAY).await;
         }
-        self.compare_once(revision, claim).await
     }
 
     async fn compare_once(&mut self, revision: i64, claim: Claim) -> Result<Outcome, Error> {
