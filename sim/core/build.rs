@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-const SOURCES: [&str; 4] =
-    ["../engine/src", "../server/member/src", "core/src", "tests/simulation/standby.rs"];
+const SOURCES: [&str; 4] = ["../engine/src", "../server/member/src", "core/src", "tests/simulation"];
 
 fn main() -> io::Result<()> {
     // The `detcd-sim` package also uses this build script, for its unit tests.

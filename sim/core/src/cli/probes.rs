@@ -95,4 +95,12 @@ mod tests {
         reached.add(1, [unsaved].into_iter());
         assert_eq!(reached.reach_missing(), Ok(()));
     }
+
+    #[test]
+    fn probe_that_an_integration_test_requires_needs_no_seed() {
+        let mut reached = Reached::default();
+        reached.add(0, PROBES.iter().copied().filter(|probe| *probe != "read_waited_for_memory"));
+        assert_eq!(reached.missing(), ["read_waited_for_memory"]);
+        assert_eq!(reached.reach_missing(), Ok(()));
+    }
 }
