@@ -20,6 +20,10 @@ const REPLACED_DISK_ADVICE: &str =
 impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
         let from = message.from;
+        // Such a message would overwrite this member's own records, and its response would come back here.
+        if from == self.config.member {
+            return self.reject_peer(from, "the sender has this member's own ID".to_owned());
+        }
         if let Some((claim, is_reply)) = message.body.as_claim() {
             return self.verify(|integrity, cx| integrity.on_claim(cx, &message, &claim, is_reply));
         }
