@@ -56,7 +56,7 @@ task migration            main   both   packages go s3 old_etcd debug $server
   size MIGRATION_CASES 18 300
 task drill                main   both   packages go kubernetes patroni $server
   size DRILL short full
-task harness:tests        main   both   harness:build
+task harness:tests        main   both   debug harness:build
 task robustness           alone  both   go debug $server
   size ROBUSTNESS_SCENARIOS '(EtcdTrafficDeleteLeases-ClusterOfSize1|Issue15220|Issue15271)' .
   size ROBUSTNESS_ROUNDS 1 9
