@@ -164,7 +164,10 @@ func (c *cluster) cpuMicros() (total float64) {
 
 func (c *cluster) anonymousBytes() float64 {
 	return 1024 * c.sum("status", func(status string) []string {
-		_, rest, _ := strings.Cut(status, "RssAnon:")
+		_, rest, isRunning := strings.Cut(status, "RssAnon:")
+		if !isRunning {
+			panic("a member has exited; its log above has the cause")
+		}
 		return strings.Fields(rest)[:1]
 	})
 }

@@ -16,7 +16,6 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
-	"time"
 
 	"go.etcd.io/etcd/server/v3/embed"
 )
@@ -107,11 +106,10 @@ func serve(c *embed.Config, stopOnEOF bool) error {
 		return err
 	}
 	defer member.Close()
+	// The caller sets the deadline, because a member that joins first receives all the data.
 	select {
 	case <-member.Server.ReadyNotify():
 		fmt.Println("ready")
-	case <-time.After(time.Minute):
-		return errors.New("not ready after one minute")
 	case <-stop:
 		return nil
 	}
