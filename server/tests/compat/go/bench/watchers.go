@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -35,7 +36,12 @@ func manyWatchers(c *cluster, count, keys int) []figure {
 	})
 	watcherBytes := (c.anonymousBytes() - emptyBytes) / float64(count)
 	deliver := c.cpuMicrosPer(events*count, func() {
-		go parallel(min(keys, 256), events*keys, func(n int) { must(writer.Put(ctx, key(n), value)) })
+		// An event can arrive before the response to its put, which cancel would then fail.
+		var puts sync.WaitGroup
+		defer puts.Wait()
+		puts.Go(func() {
+			parallel(min(keys, 256), events*keys, func(n int) { must(writer.Put(ctx, key(n), value)) })
+		})
 		parallel(streamCount, streamCount, func(s int) {
 			received := 0
 			for received < events*perStream {
