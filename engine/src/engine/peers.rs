@@ -54,6 +54,11 @@ impl Engine {
             return self.reject_peer(from, reason);
         }
         self.cluster.peers.heard(self.now, from);
+        self.dispatch_peer_message(message);
+    }
+
+    fn dispatch_peer_message(&mut self, message: PeerMessage) {
+        let from = message.from;
         let envelope = PeerMessage { body: PeerBody::HearsNoLeader, ..message };
         let Some(message) = Message::decode(message.body, self.config.member) else { return };
         match message {
