@@ -38,10 +38,11 @@ task server               main   -
 task etcd_client          main   -      packages
 task test                 alone  merge  debug
 task harness:build        idle1  -      packages
+task lint:code            idle1  merge  packages
+# After lint:code, which every run needs: the time by which that ends shows whether the seeded bugs still fit.
 task sim:bugs             idle1  both   debug
   # At night, random seeds alone must find every seeded bug within its budget.
   size SEEDED_BUGS bugs mutants
-task lint:code            idle1  merge  packages
 task clients:embedding    idle1  both   etcd_client
 task sim:seeds            idle2  both   debug
   size SIM_SEEDS 80 9500
