@@ -136,7 +136,7 @@ with_s3() { with_conda s3 seaweedfs -- "$@"; }
 task_s3() { installing "SeaweedFS" with_s3 true; }
 
 # With Debian's Python, because the user postgres may be unable to read another installation.
-task_patroni() { installing "Patroni" python_packages /usr/bin/python3 patroni 'patroni[etcd3,psycopg3]==4.1.5'; }
+task_patroni() { installing "Patroni" python_packages /usr/bin/python3 patroni 'patroni[etcd3,psycopg3]==4.1.6'; }
 
 task_old_etcd() { installing "Debian's etcd" .ci/install old-etcd; }
 

@@ -40,13 +40,7 @@ fn link_allocator_defaults() {
     let Some(headers) = env::var_os("DEP_MIMALLOC_INCLUDE_DIR") else {
         return println!("cargo::warning=mimalloc.h was not found, so mimalloc keeps its default options");
     };
-    let mut build = cc::Build::new();
-    if !build.get_compiler().args().iter().any(|flag| flag == "-DMI_ENABLE_LARGE_PAGES=0") {
-        println!(
-            "cargo::warning=without the C flags of .cargo/config.toml, a member can exceed a small memory budget"
-        );
-    }
-    link(build.include(headers), "src/allocator.c");
+    link(cc::Build::new().include(headers), "src/allocator.c");
 }
 
 /// If a later aws-lc renames the function, this has no effect, and a test in `source_rules` fails.

@@ -149,7 +149,7 @@ impl Engine {
         let limit_bytes = match limit {
             Limit::Quota => Some(self.config.quota_bytes).filter(|quota_bytes| kept_bytes > quota_bytes / 2),
             Limit::Memory => {
-                Some(self.limits.index_bytes).filter(|_| is_paged && !is_small(&self.state, &self.limits))
+                (is_paged && !is_small(&self.state, &self.limits)).then_some(self.limits.index_bytes)
             }
             Limit::Disk => disk_bytes.filter(|disk_bytes| is_paged && kept_bytes > disk_bytes / 4),
         }?;

@@ -265,7 +265,7 @@ fn rebuilt_index_lacks_only_reported_revisions() {
         let (mut random, mut disk) = (Random::new(seed), MemoryFiles::default());
         let (state, past) = random_history(&mut random, &mut disk);
         let backup = past.get(random.below(2 * past.len() as u64) as usize).unwrap_or(&state);
-        let backup = Some(backup).filter(|_| random.below(5) > 0);
+        let backup = (random.below(5) > 0).then_some(backup);
         let (mut manifest, mut reindex) = (Reader::paged(true), Reindex::default());
         manifest.push(&write_manifest(meta_of(&state), state.view())).unwrap();
         for number in state.values().run_numbers() {

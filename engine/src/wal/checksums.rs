@@ -25,7 +25,7 @@ impl<'a> Checksums<'a> {
     /// Computes the prefix checksums in one pass.
     pub(super) fn new(bytes: &'a [u8]) -> Checksums<'a> {
         let mut prefixes = vec![0];
-        for block in bytes.chunks_exact(BLOCK_BYTES) {
+        for block in bytes.as_chunks::<BLOCK_BYTES>().0 {
             let before = *prefixes.last().expect("`prefixes` is never empty");
             prefixes.push(crc32c::crc32c_append(before, block));
         }

@@ -93,9 +93,9 @@ pub(super) fn read(text: &str) -> Result<Document, Unreadable> {
     let mut entries = Vec::new();
     loop {
         match reader.next()? {
-            (Event::StreamStart | Event::DocumentStart(..), _) => {}
-            (Event::DocumentEnd, _) => break,
-            (Event::StreamEnd, _) => return Ok(Document { entries, has_more: false }),
+            (Event::StreamStart { .. } | Event::DocumentStart { .. }, _) => {}
+            (Event::DocumentEnd { .. }, _) => break,
+            (Event::StreamEnd { .. }, _) => return Ok(Document { entries, has_more: false }),
             (event, line) => match reader.value(event, line)? {
                 Value::Null => {}
                 Value::Block(found) => entries = found,
@@ -105,7 +105,7 @@ pub(super) fn read(text: &str) -> Result<Document, Unreadable> {
             },
         }
     }
-    let has_more = !matches!(reader.parser.next_event(), Some(Ok((Event::StreamEnd, _))) | None);
+    let has_more = !matches!(reader.parser.next_event(), Some(Ok((Event::StreamEnd { .. }, _))) | None);
     Ok(Document { entries, has_more })
 }
 
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
         let (event, span) = match self.parser.next_event() {
             Some(Ok(event)) => event,
             Some(Err(error)) => return Err(unreadable(&error)),
-            None => return Ok((Event::StreamEnd, 1)),
+            None => return Err(Unreadable { line: 1, why: "unexpected end of file".to_owned() }),
         };
         let line = span.start.line();
         if self.parts > PARTS_MAX {
@@ -127,8 +127,8 @@ impl<'a> Reader<'a> {
     /// The value that begins with an event. It nests no deeper than the parser lets it.
     fn value(&mut self, event: Event<'a>, line: usize) -> Result<Value, Unreadable> {
         match event {
-            Event::Scalar(text, style, anchor, _) => {
-                let is_plain = style == ScalarStyle::Plain;
+            Event::Scalar { value: text, style, anchor_id: anchor, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 let value = match text.as_ref() {
                     "" | "~" | "null" | "Null" | "NULL" if is_plain => Value::Null,
                     text => Value::Scalar(Scalar { text: text.to_owned(), is_plain }),
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
                 }
                 Ok(value)
             }
-            Event::Alias(anchor) => match self.anchored.get(&anchor) {
+            Event::Alias { anchor_id, .. } => match self.anchored.get(&anchor_id) {
                 // A scalar that is repeated often is paid for by its length.
                 Some(Value::Scalar(scalar)) if scalar.text.len() <= 1024 => Ok(Value::Scalar(scalar.clone())),
                 _ => Err(Unreadable {
@@ -148,20 +148,20 @@ impl<'a> Reader<'a> {
                     why: "an alias (*) must refer to a scalar of at most 1024 bytes".to_owned(),
                 }),
             },
-            Event::SequenceStart(..) => {
+            Event::SequenceStart { .. } => {
                 let mut items = Vec::new();
                 loop {
                     match self.next()? {
-                        (Event::SequenceEnd, _) => return Ok(Value::List(items)),
+                        (Event::SequenceEnd { .. }, _) => return Ok(Value::List(items)),
                         (event, line) => items.push(self.value(event, line)?),
                     }
                 }
             }
-            Event::MappingStart(..) => {
+            Event::MappingStart { .. } => {
                 let mut entries = Vec::new();
                 loop {
                     let (event, line) = self.next()?;
-                    if matches!(event, Event::MappingEnd) {
+                    if matches!(event, Event::MappingEnd { .. }) {
                         return Ok(Value::Block(entries));
                     }
                     let key = match self.value(event, line)? {
@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
                     entries.push(Entry { key, line, value });
                 }
             }
-            Event::StreamEnd => Err(Unreadable { line, why: "unexpected end of file".to_owned() }),
+            Event::StreamEnd { .. } => Err(Unreadable { line, why: "unexpected end of file".to_owned() }),
             _ => Ok(Value::Null),
         }
     }

@@ -51,9 +51,16 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ask: i
     }
 }
 
-/// The `detcd` binary that Cargo built for the running integration test, which is in `deps` beside it.
+/// The `detcd` binary that Cargo built for the running integration test.
 fn binary() -> PathBuf {
-    let built = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("detcd");
+    // Cargo sets the variable only for tests of the `detcd` package, and only if it runs them. It puts the
+    // binary in the profile's directory, and tests at a depth below it that depends on Cargo's version.
+    let built = || {
+        let test = std::env::current_exe().unwrap();
+        let mut candidates = test.ancestors().skip(1).map(|directory| directory.join("detcd"));
+        let found = candidates.find(|candidate| candidate.is_file());
+        found.unwrap_or_else(|| panic!("no detcd binary above {}; run `cargo test --no-run`", test.display()))
+    };
     std::env::var_os("CARGO_BIN_EXE_detcd").map_or_else(built, PathBuf::from)
 }
 

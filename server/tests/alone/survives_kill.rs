@@ -32,7 +32,7 @@ struct Acknowledged {
 }
 
 async fn write_for_ever(writer: usize, mut members: Vec<KvClient<Channel>>, acknowledged: Arc<Acknowledged>) {
-    for attempt in 0_u64.. {
+    for attempt in 0..u64::MAX {
         let _open = acknowledged.writing.read().await;
         let key = Bytes::from(format!("w{writer}/{attempt:08}"));
         let answer = tokio::time::timeout(CALL, members[0].put(put(key.clone(), key.clone()))).await;

@@ -19,8 +19,10 @@ Json = Any
 RELEASES = Path(__file__).resolve().parent
 REPOSITORY = RELEASES.parents[2]
 MAIN_CRATES = {"detcd_engine": "engine", "detcd": "detcd"}
-SUPPORTING_CRATES = """detcd_cli detcd_codec detcd_embed detcd_flags detcd_frontend detcd_member detcd_net detcd_proptests
-    detcd_proto detcd_sim detcd_source_edits detcd_telemetry detcd_testkit engine_sim server_sim""".split()
+SUPPORTING_CRATES = [
+    "detcd_cli", "detcd_codec", "detcd_embed", "detcd_flags", "detcd_frontend", "detcd_member", "detcd_net", "detcd_proptests",
+    "detcd_proto", "detcd_sim", "detcd_source_edits", "detcd_telemetry", "detcd_testkit", "engine_sim", "server_sim",
+]
 # The directory of each consumer's files, and the names under which the consumer imports the crates.
 CONSUMERS = {
     RELEASES: MAIN_CRATES,
@@ -32,11 +34,11 @@ CONSUMERS = {
 }
 NAMESPACES = {"function": "value", "constant": "value", "static": "value", "macro": "macro"}
 # Standard names that a consumer has in scope.
-IN_SCOPE = "Arc Box BTreeMap BTreeSet Duration Option Path PathBuf Result String Vec".split()
+IN_SCOPE = ["Arc", "Box", "BTreeMap", "BTreeSet", "Duration", "Option", "Path", "PathBuf", "Result", "String", "Vec"]
 # Traits that `implements!` checks.
-COMMON_TRAITS = "Clone Copy Debug Default Display Eq Error Hash Ord PartialEq Send Sync".split()
+COMMON_TRAITS = ["Clone", "Copy", "Debug", "Default", "Display", "Eq", "Error", "Hash", "Ord", "PartialEq", "Send", "Sync"]
 # Traits that users cannot name, or that follow from those above.
-IGNORED_TRAITS = "Drop Freeze PartialOrd RefUnwindSafe StructuralPartialEq Unpin UnsafeUnpin UnwindSafe".split()
+IGNORED_TRAITS = ["Drop", "Freeze", "PartialOrd", "RefUnwindSafe", "StructuralPartialEq", "Unpin", "UnsafeUnpin", "UnwindSafe"]
 # rustdoc gives the module that defines a foreign item. The first matching prefix gives the module that exports it.
 EXPORTED_FROM = {
     "bytes::bytes::": "",
@@ -96,9 +98,9 @@ class Api:
 
     def find(self, crate: str, number: int) -> Json:
         """Returns an item of any workspace crate, or None."""
-        if summary := self.crates[crate]["paths"].get(str(number)):
-            if item := self.definitions.get((summary["kind"], *summary["path"])):
-                return item
+        summary = self.crates[crate]["paths"].get(str(number))
+        if summary and (item := self.definitions.get((summary["kind"], *summary["path"]))):
+            return item
         item = self.crates[crate]["index"].get(str(number))
         return item if item and item["crate_id"] == 0 else None
 
@@ -107,7 +109,7 @@ class Api:
         return [item for item in found if item and not is_hidden(item)]
 
     def visit(self, item: Json, path: str) -> None:
-        kind, content = parts(item["inner"])
+        kind, _ = parts(item["inner"])
         if kind != "module":
             if not item["paths"]:
                 self.items.append(item)
@@ -227,7 +229,7 @@ class Api:
         return f"{{ {'async ' * bool(wait)}{head} {{ let _: {output} = {path}({arguments}){wait}; }} }}"
 
     def fields(self, path: str, item: Json, shape: Json) -> Iterator[str]:
-        kind, it = parts(shape)
+        _, it = parts(shape)
         numbers = it["fields"] if isinstance(it, dict) else it or []
         fields = {f["name"]: self.type(f["inner"]["struct_field"]) for f in self.children(item, numbers)}
         is_partial = len(fields) < len(numbers) or isinstance(it, dict) and it["has_stripped_fields"]
@@ -377,11 +379,11 @@ def output(*command: str | Path, cwd: Path = REPOSITORY) -> str:
 def flags(detcd: Path, command: list[str]) -> Iterator[tuple[str, list[str]]]:
     """Yields a command and its subcommands, each with the flags that its help lists as working."""
     text = output(detcd, *command, "--help")
-    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.M | re.S)
+    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
     # The flags of a group of commands are repeated by each of them.
-    yield " ".join(["flags", *command]), [] if listed else re.findall(r"^ {2,6}(?:-\w, )?(--[\w-]+)", text, re.M)
-    names = re.findall(r"^  ([\w-]+)", listed[1], re.M) if listed else []
-    names += re.findall(rf"^ +{' '.join(['detcd', *command])} ([a-z][\w-]+) .*   ", text, re.M)
+    yield " ".join(["flags", *command]), [] if listed else re.findall(r"^ {2,6}(?:-\w, )?(--[\w-]+)", text, re.MULTILINE)
+    names = re.findall(r"^  ([\w-]+)", listed[1], re.MULTILINE) if listed else []
+    names += re.findall(rf"^ +{' '.join(['detcd', *command])} ([a-z][\w-]+) .*   ", text, re.MULTILINE)
     for name in dict.fromkeys(names):
         if name != "help":
             yield from flags(detcd, [*command, name])
@@ -397,7 +399,7 @@ def names(commit: str, tree: Path, detcd: Path, earlier: Iterable[Path]) -> str:
             lines.append(" ".join([command, *new]))
     bindings = (tree / "server/frontend/src/http/gateway/bindings.rs").read_text()
     lines += [f"route {path}" for path in re.findall(r'of\("(/v3/[^"]+)"', bindings)]
-    lines += [f"metric {name}" for name in re.findall(r"^\| `(\w+)` ", (tree / "docs/metrics.md").read_text(), re.M)]
+    lines += [f"metric {name}" for name in re.findall(r"^\| `(\w+)` ", (tree / "docs/metrics.md").read_text(), re.MULTILINE)]
     return "".join(f"{line}\n" for line in dict.fromkeys(lines) if line not in known)
 
 

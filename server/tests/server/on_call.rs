@@ -107,7 +107,7 @@ async fn top_reports_busy_user_prefix_and_stalled_watcher() {
     let _unread = watch.watch(stream::iter([create]).chain(stream::pending())).await.unwrap();
     let mut kv = pb::kv_client::KvClient::with_interceptor(member.channel(), as_ann);
     let writer = tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             drop(
                 kv.put(put(
                     format!("ann/hot/{}", number % 7),

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::io;
 use std::time::Duration;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// In quotes, with backslashes for what cannot be seen: Go's `%q`.
 pub(super) fn quoted(text: &[u8]) -> String {
@@ -50,11 +51,10 @@ fn put_char(out: &mut String, c: char) {
     out.extend(['\\', escape]);
 }
 
+/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
 pub(super) fn is_printable(c: char) -> bool {
-    // Behind another letter, where marks that belong to one are as good as letters.
-    let mut text = String::from('x');
-    text.push(c);
-    c == '\'' || !text.escape_debug().skip(1).any(|c| c == '\\')
+    use GeneralCategoryGroup::{Letter, Mark, Number, Punctuation, Symbol};
+    c == ' ' || matches!(c.general_category_group(), Letter | Mark | Number | Punctuation | Symbol)
 }
 
 /// Reads a string in quotes from the beginning of a text: its bytes, and what follows it.

@@ -70,13 +70,9 @@ impl Report {
 /// Printable text as it is, and anything else as a Go string literal, so that it cannot control a terminal.
 pub(super) fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) if !text.starts_with('"') && text.chars().all(is_printable_or_escape) => text.to_owned(),
+        Ok(text) if !text.starts_with('"') && text.chars().all(is_printable) => text.to_owned(),
         _ => quoted(bytes),
     }
-}
-
-fn is_printable_or_escape(character: char) -> bool {
-    matches!(character, '"' | '\\') || is_printable(character)
 }
 
 /// `text`, shortened for a table.

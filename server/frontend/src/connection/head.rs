@@ -146,7 +146,7 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
     decoded.map(drop).map_err(|error| {
         let offset = match error {
             base64::DecodeError::InvalidByte(offset, _)
-            | base64::DecodeError::InvalidLastSymbol(offset, _) => offset,
+            | base64::DecodeError::InvalidLastSymbol { offset, .. } => offset,
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => value.len(),
         };
         format!(

@@ -9,6 +9,7 @@ use crate::disk::Machine;
 use crate::network::SimTransport;
 use detcd_engine::probe;
 use detcd_engine::simulation::memory;
+use futures_util::future::OptionFuture;
 use server_sim::handle::MemberHandle;
 use server_sim::member::{Member, MemberError};
 use server_sim::scrub;
@@ -108,7 +109,7 @@ impl Cluster {
             error = damaged => Some(error),
             error = moved => Some(error.into()),
             Ok(()) = stopped => None,
-            Some(never) = async { Some(missing_files.as_mut()?.run().await) } => match never {},
+            Some(never) = OptionFuture::from(missing_files.as_mut().map(scrub::MissingFiles::run)) => match never {},
         };
         match failure {
             Some(MemberError::Removed) => {

@@ -145,7 +145,7 @@ impl World {
         }
         let world = self.clone();
         madsim::task::spawn(async move {
-            for tick in 0.. {
+            for tick in 0..u64::MAX {
                 world.check_one_writable();
                 (0..HOSTS).for_each(|host| world.follow_gate(host));
                 if tick % 10 == 0 && world.state().has_clients {

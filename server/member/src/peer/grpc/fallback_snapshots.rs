@@ -69,7 +69,7 @@ pub(super) async fn receive(
     loop {
         if pull(channel, inbox, subscriber).await.is_err_and(|status| status.code() == Code::Unimplemented) {
             // The peer's release lacks this call. Wait until an upgrade closes the connection.
-            return pending().await;
+            pending::<()>().await;
         }
         inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;
     }

@@ -5,8 +5,6 @@ use detcd_engine::mvcc::{RecordRef, View};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-/// The assumed average record size, used to size the cache's hash table.
-const TYPICAL_RECORD_BYTES: u64 = 4096;
 /// The minimum growth of the cache that triggers a sweep.
 const SWEEP_BYTES_MIN: u64 = 256 * 1024;
 
@@ -29,8 +27,7 @@ pub(super) struct ValueCache {
 
 impl ValueCache {
     pub(super) fn new(size_bytes: u64) -> ValueCache {
-        let items = usize::try_from(size_bytes / TYPICAL_RECORD_BYTES).unwrap_or(usize::MAX);
-        ValueCache { records: Cache::with_weighter(items, size_bytes, BySize), swept: (0, 0) }
+        ValueCache { records: Cache::with_weighter(size_bytes, BySize), swept: (0, 0) }
     }
 }
 
