@@ -144,7 +144,9 @@ check_links "$doc"
 mkdir -p "$work/debian" "$work/linked/DEBIAN"
 printf 'Source: detcd\n\nPackage: detcd\nArchitecture: any\n' >"$work/debian/control"
 objcopy --remove-section='.rel*.dyn' "$tree/usr/bin/detcd" "$work/linked/detcd"
-libraries=$(cd "$work" && dpkg-shlibdeps -O linked/detcd | sed -n 's/^shlibs:Depends=//p')
+# The package will run with Debian's libraries, even if a locally installed compiler puts its own first on this host.
+debian_libraries=/usr/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)
+libraries=$(cd "$work" && dpkg-shlibdeps -l"$debian_libraries" -O linked/detcd | sed -n 's/^shlibs:Depends=//p')
 [ -n "$libraries" ] || { echo "no package is known for the libraries of $binary" >&2; exit 1; }
 
 pack detcd "$architecture" <<END
