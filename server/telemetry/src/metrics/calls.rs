@@ -2,6 +2,7 @@
 //! series starts at zero, because alerts divide one by another. This module also logs slow calls and traces sampled
 //! ones.
 
+use super::handled::{Counts, Handled};
 use super::slow_request::Details;
 use crate::traces::{Span, Traces};
 use bytes::Bytes;
@@ -21,27 +22,6 @@ use std::time::{Duration, Instant};
 use tonic::Code;
 use tracing::{debug, warn};
 
-/// Codes by their numbers, in grpc-go's names.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
-
 /// Versions that clients call themselves, each counted apart: a client that makes up ever new ones is counted among
 /// those that name none.
 const CLIENT_VERSIONS_MAX: usize = 64;
@@ -52,7 +32,7 @@ const UNKNOWN_VERSION: &str = "unknown";
 #[derive(Debug)]
 pub struct CallMetrics {
     started: IntCounterVec,
-    handled: IntCounterVec,
+    handled: Handled,
     received: IntCounterVec,
     sent: IntCounterVec,
     /// `--metrics=extensive`.
@@ -80,7 +60,7 @@ pub struct MethodMetrics {
     path: String,
     operation: Operation,
     started: IntCounter,
-    handled: [IntCounter; CODES.len()],
+    handled: Counts,
     received: IntCounter,
     sent: IntCounter,
     handling: Option<Histogram>,
@@ -110,7 +90,6 @@ impl CallMetrics {
     ) -> Arc<CallMetrics> {
         let names = Names(registry);
         let labels = ["grpc_type", "grpc_service", "grpc_method"];
-        let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let handling = || {
             let options =
                 HistogramOpts::new("grpc_server_handling_seconds", "Duration of gRPC calls in seconds.");
@@ -120,11 +99,7 @@ impl CallMetrics {
         };
         Arc::new(CallMetrics {
             started: names.counters("grpc_server_started_total", "gRPC calls started.", &labels),
-            handled: names.counters(
-                "grpc_server_handled_total",
-                "gRPC calls completed, by status code.",
-                &with_code,
-            ),
+            handled: Handled::register(registry),
             received: names.counters(
                 "grpc_server_msg_received_total",
                 "Messages received from clients.",
@@ -175,7 +150,7 @@ impl CallMetrics {
                 _ => Operation::Other,
             },
             started: self.started.with_label_values(&labels),
-            handled: CODES.map(|code| self.handled.with_label_values(&[kind, service, name, code])),
+            handled: self.handled.counts(labels),
             received: self.received.with_label_values(&labels),
             sent: self.sent.with_label_values(&labels),
             handling: self.handling.as_ref().map(|all| all.with_label_values(&labels)),
@@ -211,7 +186,7 @@ impl CallMetrics {
 
 impl MethodMetrics {
     pub fn has_open_calls(&self) -> bool {
-        self.handled.iter().map(IntCounter::get).sum::<u64>() < self.started.get()
+        self.handled.iter().map(|count| count.load(Ordering::Relaxed)).sum::<u64>() < self.started.get()
     }
 
     /// A call has begun. Its metadata may say of which version the client is, and of which trace the call.
@@ -295,7 +270,7 @@ impl Call {
         if self.has_ended.swap(true, Ordering::Relaxed) {
             return;
         }
-        self.method.handled[code as usize].inc();
+        self.method.handled[code as usize].fetch_add(1, Ordering::Relaxed);
         if let Some(span) = &self.span {
             span.end(code);
         }
@@ -340,6 +315,7 @@ impl Drop for Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::handled::CODES;
     use http::{HeaderName, HeaderValue};
     use prometheus::TextEncoder;
 

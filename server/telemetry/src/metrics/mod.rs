@@ -7,6 +7,7 @@ mod certificates;
 pub mod counted;
 mod family;
 mod go;
+mod handled;
 mod health;
 mod member;
 mod process;
