@@ -38,7 +38,7 @@ impl Certificates {
         let mut params = params("detcd embedded CA")?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let ca = params.self_signed(&key)?.pem();
         let issuer = Issuer::new(params, key);
         let (member_certificate, member_key) = issue("detcd embedded member", &issuer)?;
@@ -83,6 +83,6 @@ fn issue(common_name: &str, issuer: &Issuer<'_, KeyPair>) -> Result<(String, Str
     let mut params = params(common_name)?;
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok((params.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
 }

@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn public_key_is_read_from_certificate() {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = rcgen::CertificateParams::default().self_signed(&pair).unwrap().pem();
         let keys = read("ES256", Some(&certificate), Some(&pair.serialize_pem()));
         let identity = Identity { name: "alice".to_owned(), auth_revision: 7 };

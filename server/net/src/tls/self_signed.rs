@@ -31,7 +31,7 @@ pub fn self_signed(dir: &Path, hosts: Vec<String>, years: u32) -> Result<KeyPair
     parameters.key_usages = vec![KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::DigitalSignature];
     parameters.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = Key::generate()?;
+    let key = Key::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = parameters.self_signed(&key)?;
     durable::create_dirs(dir)?;
     // The key first: with both there, nothing is made again.

@@ -268,6 +268,14 @@ fn self_signed_certificate_names_every_kind_of_host() {
     );
 }
 
+/// rcgen's default curve is P-384, whose handshakes take more CPU time.
+#[test]
+fn self_signed_key_is_p256() {
+    let dir = tempfile::tempdir().unwrap();
+    let pem = std::fs::read_to_string(self_signed(dir.path(), Vec::new(), 1).unwrap().key).unwrap();
+    assert_eq!(rcgen::KeyPair::from_pem(&pem).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+}
+
 #[tokio::test]
 async fn key_is_parsed_regardless_of_pem_label() {
     let site = Site::new();
