@@ -256,7 +256,8 @@ task_sim_bugs() { check "the simulator and the exhaustive model find every seede
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
 task_fuzz_targets() {
-  if is_past_minute 40; then
+  # It takes five minutes.
+  if is_past_minute 38; then
     check "fuzzing" skip "this machine is too slow for it; run .ci/run $task"
     check "clippy of fuzz/" cargo clippy --manifest-path fuzz/Cargo.toml --target-dir "$target" --all-targets -- -D warnings
   else
