@@ -16,7 +16,8 @@ assemble() { printf 'FROM scratch\nCOPY . /\n%s\n' "${3:-}" | buildah build --qu
 # In place of the distroless base, the same libraries from this machine's Debian.
 mkdir -p "$work"/base/{etc,tmp}
 chmod 1777 "$work/base/tmp"
-ldd "$1" "$2" "$3/etcd" "$(command -v busybox)" | grep -o '/[^ ]*\.so[^ ]*' | sort -u | xargs cp -L --parents -t "$work/base"
+# The image's loader searches only Debian's directories, so ignore the libraries of a locally installed compiler.
+LD_LIBRARY_PATH=/lib/$(uname -m)-linux-gnu ldd "$1" "$2" "$3/etcd" "$(command -v busybox)" | grep -o '/[^ ]*\.so[^ ]*' | sort -u | xargs cp -L --parents -t "$work/base"
 assemble base localhost/base
 "$here/../../../dist/image.sh" "$1" registry.test/detcd/etcd:3.7.5 "$4/new.tar" localhost/base
 "$here/../../../dist/image.sh" "$2" registry.test/detcd/etcd:old "$4/old.tar" localhost/base
