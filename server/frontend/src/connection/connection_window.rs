@@ -18,6 +18,11 @@ const INITIAL_CREDIT_BYTES: i64 = 65_535;
 const WINDOW_BYTES_MIN: i64 = 128 * 1024;
 /// A shorter round trip counts as this long, so that pauses of either process do not leave a fast link idle.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
+/// Only the average rate over this period earns that extra room. Credit cannot be taken back, and a connection that has a shared link
+/// to itself for a moment would otherwise queue seconds of data.
+const SUSTAINED_PERIOD: Duration = Duration::from_secs(1);
+/// The shortest period over which a rate is measured.
+const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The window has room for the data of this many round trips, so it grows until the link is full.
 const ROUND_TRIPS: f64 = 2.0;
 /// A client that stops this long within a large message gets credit for a stream's whole window, because it may be waiting until it
@@ -49,6 +54,8 @@ pub(super) struct ConnectionWindow {
     round_trip: Option<Duration>,
     /// The data up to `measured_at`, decaying exponentially. At a steady rate, this is the data of one round trip.
     recent_bytes: f64,
+    /// The same for `SUSTAINED_PERIOD`.
+    sustained_bytes: f64,
     measured_at: Instant,
     /// The data since then.
     added_bytes: usize,
@@ -66,6 +73,7 @@ impl ConnectionWindow {
             opened_at: now,
             round_trip: None,
             recent_bytes: 0.0,
+            sustained_bytes: 0.0,
             measured_at: now,
             added_bytes: 0,
             may_grant: false,
@@ -136,15 +144,22 @@ impl ConnectionWindow {
         now + SILENCE_MAX
     }
 
+    fn grow(&mut self, now: Instant) {
+        let elapsed = now - std::mem::replace(&mut self.measured_at, now);
+        let added_bytes = std::mem::take(&mut self.added_bytes) as f64;
+        let updated = |bytes: f64, period| bytes * (-elapsed.div_duration_f64(period)).exp() + added_bytes;
+        self.recent_bytes =
+            updated(self.recent_bytes, self.round_trip.unwrap_or(ROUND_TRIP_MIN).max(PERIOD_MIN));
+        self.sustained_bytes = updated(self.sustained_bytes, SUSTAINED_PERIOD);
+        let pause_bytes = self.sustained_bytes * ROUND_TRIP_MIN.div_duration_f64(SUSTAINED_PERIOD);
+        let needed_bytes = (ROUND_TRIPS * self.recent_bytes.max(pause_bytes)) as i64;
+        self.size_bytes = self.size_bytes.max(INITIAL_CREDIT_BYTES + needed_bytes);
+    }
+
     /// Returns the increment of the WINDOW_UPDATE that the caller must send, if one is due.
     pub(super) fn grant(&mut self, now: impl FnOnce() -> Instant) -> Option<u32> {
         let now = std::mem::take(&mut self.may_grant).then(now)?;
-        let elapsed = now - std::mem::replace(&mut self.measured_at, now);
-        let round_trips = elapsed.div_duration_f64(self.round_trip());
-        self.recent_bytes =
-            self.recent_bytes * (-round_trips).exp() + std::mem::take(&mut self.added_bytes) as f64;
-        self.size_bytes =
-            self.size_bytes.max(INITIAL_CREDIT_BYTES + (ROUND_TRIPS * self.recent_bytes) as i64);
+        self.grow(now);
         let is_waiting = self.advance(Silence::Confirmed, Silence::Credited);
         let extra_bytes = if is_waiting { WIDE_WINDOW_BYTES } else { 0 };
         let missing_bytes = self.size_bytes + i64::from(extra_bytes) - self.credit_bytes;
@@ -216,6 +231,23 @@ mod tests {
             window.grant(|| start + Duration::from_secs(second));
             assert!(window.credit_bytes <= WINDOW_BYTES_MIN, "{window:?}");
         }
+    }
+
+    /// The first of many connections that start together has their link to itself for a moment.
+    #[test]
+    fn only_a_sustained_rate_earns_room_for_pauses() {
+        let size_after = |duration_ms| {
+            let start = Instant::now();
+            let mut window = ConnectionWindow::new(start);
+            window.note_settings_ack(start);
+            for ms in 0..duration_ms {
+                window.note_data(12_500);
+                window.grant(|| start + Duration::from_millis(ms));
+            }
+            window.size_bytes
+        };
+        assert_eq!(size_after(20), WINDOW_BYTES_MIN);
+        assert!(size_after(5_000) > 12_500 * 200);
     }
 
     #[test]
