@@ -142,6 +142,22 @@ fn malformed_component_does_not_truncate_subject() {
     }
 }
 
+#[test]
+fn attribute_that_is_not_a_string_is_accepted_but_names_nobody() {
+    let mut params = named("root", IsCa::NoCa);
+    params.distinguished_name.push(DnType::OrganizationName, "o");
+    let der = self_signed(&params);
+    for (attribute, expected) in [
+        (b"\x55\x04\x2d\x03\x01\x00", Ok(Some("root"))), // a unique identifier, which is a bit string
+        (b"\x55\x04\x03\x04\x01o", Ok(None)),            // a second CN, as an octet string
+        (b"\x55\x04\x0a\x0c\x01\xff", Err(())),          // invalid UTF-8
+    ] {
+        let der = patched(der.clone(), b"\x55\x04\x0a\x0c\x01o", attribute);
+        let found = parse(&der).map(|parsed| common_name(&parsed)).map_err(drop);
+        assert_eq!(found, expected.map(|name| name.map(str::to_owned)), "{attribute:02x?}");
+    }
+}
+
 /// `x509-parser` ignores these tags. Go, and so a CA that is written in Go, ignores or rejects the field.
 #[test]
 fn field_with_wrong_tag_is_rejected() {

@@ -4,18 +4,22 @@ use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, Class, Tag};
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-/// The subject's common name. If there are several, Go uses the last.
+/// The subject's common name. If there are several, Go uses the last. If that is not a string, there is none: falling
+/// back to an earlier one could grant a name that the CA did not check.
 pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
-    decode(certificate.subject().iter_common_name().last()?.attr_value())
+    decode(certificate.subject().iter_common_name().last()?.attr_value())?.ok()
 }
 
-/// Decodes an attribute of a distinguished name. Returns `None` if it is invalid for its string type.
-pub(super) fn decode(value: &Any<'_>) -> Option<String> {
+/// The bytes are invalid for their string type.
+pub(super) struct InvalidString;
+
+/// Decodes an attribute of a distinguished name. Returns `None` if it has none of the string types that Go knows.
+pub(super) fn decode(value: &Any<'_>) -> Option<Result<String, InvalidString>> {
     let latin1 = |is_valid: fn(&u8) -> bool| {
         value.data.iter().map(|byte| is_valid(byte).then_some(char::from(*byte))).collect()
     };
-    match value.tag() {
-        _ if value.class() != Class::Universal => None,
+    let text = match value.tag() {
+        _ if value.class() != Class::Universal => return None,
         Tag::Utf8String => String::from_utf8(value.data.to_vec()).ok(),
         Tag::TeletexString => latin1(|_| true),
         Tag::Ia5String => latin1(u8::is_ascii),
@@ -30,8 +34,9 @@ pub(super) fn decode(value: &Any<'_>) -> Option<String> {
             };
             value.data.strip_suffix(&[0, 0]).unwrap_or(value.data).chunks(2).map(unit).collect()
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(text.ok_or(InvalidString))
 }
 
 /// The SANs. `parse` has rejected malformed ones.

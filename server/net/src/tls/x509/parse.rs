@@ -52,7 +52,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<X509Certificate<'_>, String> {
         if !der::is_complete_name(name.as_raw()) {
             return malformed("invalid component in the subject or issuer");
         }
-        if name.iter_attributes().any(|attribute| decode(attribute.attr_value()).is_none()) {
+        if name.iter_attributes().any(|attribute| matches!(decode(attribute.attr_value()), Some(Err(_)))) {
             return malformed("invalid string in the subject or issuer");
         }
     }

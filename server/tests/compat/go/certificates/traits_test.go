@@ -139,6 +139,8 @@ var unusual = []trait{
 	commonNames(asn1.TagNumericString, "member"),
 	commonNames(asn1.TagBMPString, "\xd8\x3d\xde\x00"),
 	commonNames(asn1.TagOctetString, "member"),
+	commonNames(asn1.TagBitString, "\x00member"),
+	commonNames(asn1.TagGeneralString, "member"),
 	extension("critical unknown extension", 99, "0500"),
 	extension("critical subject key ID", 14, "040107"),
 	extension("critical authority key ID", 35, "3003800107"),
