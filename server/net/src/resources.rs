@@ -106,11 +106,10 @@ pub fn available_memory_bytes() -> Option<u64> {
     #[cfg(not(target_os = "macos"))]
     let host_bytes = host_memory_bytes(&read("/proc/meminfo"));
     #[cfg(target_os = "macos")]
-    let host_bytes = {
-        let mut system = sysinfo::System::new();
+    let host_bytes = sysinfo::System::new().ok().and_then(|mut system| {
         system.refresh_memory();
         Some(system.total_memory()).filter(|bytes| *bytes > 0)
-    };
+    });
     limit_bytes.into_iter().chain(host_bytes).min()
 }
 

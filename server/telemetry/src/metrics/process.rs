@@ -17,7 +17,8 @@ pub(super) fn families() -> Vec<MetricFamily> {
     use rustix::process::{Resource, getrlimit};
     use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-    let (mut system, pid) = (System::new(), Pid::from_u32(std::process::id()));
+    let Ok(mut system) = System::new() else { return Vec::new() };
+    let pid = Pid::from_u32(std::process::id());
     let refresh = ProcessRefreshKind::nothing().with_cpu().with_memory();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, refresh);
     let Some(process) = system.process(pid) else { return Vec::new() };
