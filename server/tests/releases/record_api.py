@@ -2,7 +2,7 @@
 """Records the documented Rust API of a release, and its flags, gateway routes and metrics.
 
 Usage: record_api.py COMMIT DETCD, where DETCD is the binary of that commit. See docs/rust-api.md.
-Written for version 57 of rustdoc's JSON format (Rust 1.95).
+Written for version 61 of rustdoc's JSON format (Rust 1.100).
 """
 
 import json
@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -65,6 +66,11 @@ def is_hidden(item: Json) -> bool:
     return {"other": "#[doc(hidden)]"} in item["attrs"]
 
 
+def shared_length(first: list[str], second: list[str]) -> int:
+    """Returns the length of the common prefix."""
+    return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(first, second, strict=False)))
+
+
 def angled(arguments: Iterable[str]) -> str:
     return f"<{text}>" if (text := ", ".join(arguments)) else ""
 
@@ -91,7 +97,7 @@ class Api:
         for item in self.items:
             # Types are rendered by the path that is closest to their definition.
             defined = item["defined"][1:]
-            item["paths"].sort(key=lambda path: -len(os.path.commonprefix([path.split("::")[1:], defined])))
+            item["paths"].sort(key=lambda path: -shared_length(path.split("::")[1:], defined))
         # The item whose types are being rendered, and the type that `T` stands for.
         self.item: Json = None
         self.owner: Json = None
