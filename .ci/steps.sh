@@ -361,7 +361,8 @@ task_drill() {
     check "from the package to a recovered cluster" drill
   else
     building "release 557aa09f" build_release 557aa09f
-    building "its package" build_package "$old" "$old/target/debug/detcd" old
+    # That release's deb.sh fails if a locally installed compiler puts its libgcc_s before Debian's.
+    LD_LIBRARY_PATH=/usr/lib/$(uname -m)-linux-gnu building "its package" build_package "$old" "$old/target/debug/detcd" old
     check "from 557aa09f to a recovered cluster, with each disaster twice" drill -full -old "$target/drill/old.deb"
   fi
 }
