@@ -12,6 +12,7 @@ pub(super) const FILE_BYTES_MAX: usize = 1024 * 1024;
 const PARTS_MAX: usize = 10_000;
 /// Blocks and lists within each other. etcd's own nest four deep.
 const DEPTH_MAX: usize = 8;
+const MERGE_KEY: &str = "<<";
 
 /// A key with its value.
 #[derive(Debug, PartialEq, Eq)]
@@ -164,16 +165,20 @@ impl<'a> Reader<'a> {
                     if matches!(event, Event::MappingEnd { .. }) {
                         return Ok(Value::Block(entries));
                     }
-                    let key = match self.value(event, line)? {
-                        Value::Scalar(key) => key.text,
-                        Value::Null => String::new(),
+                    let (key, is_plain) = match self.value(event, line)? {
+                        Value::Scalar(key) => (key.text, key.is_plain),
+                        Value::Null => (String::new(), true),
                         Value::List(_) | Value::Block(_) => {
                             return Err(Unreadable { line, why: "a key must be a string".to_owned() });
                         }
                     };
                     let (event, value_line) = self.next()?;
                     let value = self.value(event, value_line)?;
-                    entries.push(Entry { key, line, value });
+                    if is_plain && key == MERGE_KEY {
+                        merge(&mut entries, line, value);
+                    } else {
+                        entries.push(Entry { key, line, value });
+                    }
                 }
             }
             Event::StreamEnd { .. } => Err(Unreadable { line, why: "unexpected end of file".to_owned() }),
@@ -182,7 +187,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The parser's own words, without its position: that is told as a line.
+/// Appends the entries of a merge key's value. The last entry with a key counts, as in etcd, so a list is reversed to give
+/// its first mapping precedence. Any other value remains an unknown key.
+fn merge(entries: &mut Vec<Entry>, line: usize, value: Value) {
+    match value {
+        Value::Block(merged) => entries.extend(merged),
+        Value::List(items) => items.into_iter().rev().for_each(|item| merge(entries, line, item)),
+        Value::Null | Value::Scalar(_) => entries.push(Entry { key: MERGE_KEY.to_owned(), line, value }),
+    }
+}
+
+/// Converts a parser error, and keeps only the line of its position.
 fn unreadable(error: &ScanError) -> Unreadable {
     Unreadable { line: error.marker().line(), why: error.info() }
 }

@@ -62,6 +62,25 @@ feature-gates: InitialCorruptCheck=true
 }
 
 #[test]
+fn merge_keys_are_applied_as_in_etcd() {
+    let tls = |keys: &str| run_file(&format!("client-transport-security: {{{keys}}}")).unwrap().client_tls;
+    let (files, auth) =
+        ("cert-file: a.crt, key-file: a.key", "client-cert-auth: true, trusted-ca-file: ca.crt");
+    assert_eq!(tls(&format!("<<: {{{auth}}}, {files}")), tls(&format!("{auth}, {files}")));
+    for (text, name) in [
+        ("<<: {name: a}", "a"),
+        ("!!merge <<: {<<: {name: a}}", "a"),
+        ("<<: {name: a}\nname: b", "b"),
+        ("name: b\n<<: {name: a}", "a"),
+        ("<<: [{name: a}, {name: b}]", "a"),
+        ("<<: [{name: a}, b]", "a"),
+        ("'<<': {name: a}", "default"),
+    ] {
+        assert_eq!(run_file(text).unwrap().server.name, name, "{text}");
+    }
+}
+
+#[test]
 fn json_is_accepted() {
     let text =
         "{\"name\": \"x\",\n\t\"log-level\": \"debug\", \"log-outputs\": [\"stderr\"], \"pre-vote\": true}";
