@@ -29,6 +29,7 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
             Err(error) => errors.extend([error.to_string()]),
         }
     }
+    errors.extend(detcd_embed::check_token_keys(&settings.auth.tokens).err());
     let risks = settings.review().findings;
     warnings.extend(risks.iter().map(|risk| format!("{}; {}", risk.cause, risk.remedy)));
     settings.notices.iter().for_each(|notice| println!("{notice}"));

@@ -73,10 +73,21 @@ pub(crate) fn signed_tokens(kind: &TokenKind) -> Result<Option<Arc<dyn SignedTok
         TokenKind::Simple => Ok(None),
         TokenKind::None => Ok(Some(Arc::new(NoTokens))),
         TokenKind::Signed(settings) => {
-            let tokens = JsonWebTokens::new(settings).map_err(|error| format!("--auth-token: {error}"))?;
+            let tokens = JsonWebTokens::new(settings)?;
             tokio::spawn(Arc::clone(&tokens.keys).keep_current());
             Ok(Some(Arc::new(tokens)))
         }
+    }
+}
+
+/// Loads the keys as a start does.
+///
+/// # Errors
+/// A key is missing, cannot be read, or does not fit the method or the other key.
+pub fn check_token_keys(kind: &TokenKind) -> Result<(), String> {
+    match kind {
+        TokenKind::Simple | TokenKind::None => Ok(()),
+        TokenKind::Signed(settings) => JsonWebTokens::new(settings).map(drop),
     }
 }
 
@@ -85,8 +96,9 @@ impl JsonWebTokens {
         let files = [&settings.public_key, &settings.private_key].into_iter().flatten().cloned().collect();
         let to_read = settings.clone();
         let read = move || Keys::read(&to_read).map_err(|error| error.to_string());
-        let keys = Arc::new(FromFiles::new("token key", files, read)?);
-        Ok(JsonWebTokens { keys, ttl_secs: settings.ttl_secs })
+        let keys =
+            FromFiles::new("token key", files, read).map_err(|error| format!("--auth-token: {error}"))?;
+        Ok(JsonWebTokens { keys: Arc::new(keys), ttl_secs: settings.ttl_secs })
     }
 }
 

@@ -34,3 +34,5 @@ mod take_over;
 #[doc(hidden)]
 pub use bootstrap::check_first_start;
 pub use cluster::{Builder, Certificates, Cluster, Error, Member};
+#[doc(hidden)]
+pub use jwt::check_token_keys;

@@ -114,6 +114,14 @@ fn check_config_reports_all_problems_without_writing() {
     let (code, said) = check(&["--name=b", "--initial-cluster=a=http://localhost:2380"]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("couldn't find local name \"b\""), "{said}");
+    for (flag, cause) in [
+        ("--auth-token=jwt,sign-method=RS256,priv-key=absent.key", "absent.key"),
+        ("--auth-token=jwt,sign-method=XX", "unsupported sign-method"),
+    ] {
+        let (code, said) = check(&[flag]);
+        assert_eq!(code, Some(1), "{said}");
+        assert!(said.contains("--auth-token: ") && said.contains(cause), "{said}");
+    }
 }
 
 #[test]
