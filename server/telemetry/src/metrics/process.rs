@@ -1,19 +1,32 @@
 //! The standard `process_*` metrics. The prometheus crate collects them only on Linux.
 
+use super::family::number;
 use prometheus::proto::MetricFamily;
+use prometheus::proto::MetricType::COUNTER;
 
 #[cfg(target_os = "linux")]
 pub(super) fn families() -> Vec<MetricFamily> {
     use prometheus::core::Collector;
 
-    prometheus::process_collector::ProcessCollector::for_self().collect()
+    let mut families = prometheus::process_collector::ProcessCollector::for_self().collect();
+    // The collector rounds down to whole seconds, which makes the rate of a quiet member jump.
+    for cpu in families.iter_mut().filter(|family| family.name() == "process_cpu_seconds_total") {
+        cpu.set_metric(vec![number(COUNTER, cpu_secs())]);
+    }
+    families
+}
+
+#[cfg(target_os = "linux")]
+fn cpu_secs() -> f64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 /// The same names as on Linux, so that dashboards and `ctl check datascale` work.
 #[cfg(target_os = "macos")]
 pub(super) fn families() -> Vec<MetricFamily> {
-    use super::family::{family, number};
-    use prometheus::proto::MetricType::{COUNTER, GAUGE};
+    use super::family::family;
+    use prometheus::proto::MetricType::GAUGE;
     use rustix::process::{Resource, getrlimit};
     use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -45,4 +58,17 @@ pub(super) fn families() -> Vec<MetricFamily> {
         ("process_threads", GAUGE, "Not available on macOS: always 0.", 0.0),
     ];
     rows.map(|(name, kind, help, value)| family(name, kind, help, vec![number(kind, value)])).into()
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_time_includes_fractions_of_a_second() {
+        let (before, families, after) = (cpu_secs(), families(), cpu_secs());
+        let cpu = families.iter().find(|family| family.name() == "process_cpu_seconds_total").unwrap();
+        let reported = cpu.get_metric()[0].get_counter().get_value();
+        assert!(0.0 < before && (before..=after).contains(&reported), "{before}, {reported}, {after}");
+    }
 }
