@@ -31,8 +31,12 @@ pub(super) struct Connector;
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = build(options)
-            .map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() });
+        let client = build(options).map_err(|error| {
+            let remedy =
+                "check the system's CA certificates (or SSL_CERT_FILE) and the AWS_PROXY_* variables";
+            let text = format!("cannot create an HTTP client: {}; {remedy}", root_cause(&error));
+            object_store::Error::Generic { store: "S3", source: text.into() }
+        });
         Ok(HttpClient::new(Client { client: client?, stall_timeout: STALL_TIMEOUT }))
     }
 }
@@ -70,8 +74,12 @@ fn stalled() -> HttpError {
 
 fn failed(error: reqwest::Error) -> HttpError {
     let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    HttpError::new(kind, io::Error::other(causes.last().map(ToString::to_string).unwrap_or_default()))
+    HttpError::new(kind, io::Error::other(root_cause(&error)))
+}
+
+fn root_cause(error: &reqwest::Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.last().map(ToString::to_string).unwrap_or_default()
 }
 
 #[async_trait]
@@ -168,6 +176,12 @@ mod tests {
         let body = async { response?.into_body().bytes().await }.await;
         server.abort();
         body
+    }
+
+    #[test]
+    fn client_error_names_its_cause() {
+        let error = Connector.connect(&ClientOptions::new().with_proxy_url("http://[")).unwrap_err();
+        assert!(error.to_string().contains("cannot create an HTTP client: invalid IPv6 address"), "{error}");
     }
 
     #[tokio::test]
