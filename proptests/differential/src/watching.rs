@@ -208,7 +208,10 @@ impl Half {
         };
         if created {
             let prev_kv = self.asked.pop_front().unwrap_or(false);
-            self.wants_prev_kv.insert(id, prev_kv);
+            // A refusal has the ID -1, which an open watch may also have.
+            if !canceled {
+                self.wants_prev_kv.insert(id, prev_kv);
+            }
         }
         if created || (canceled && !is_compacted) {
             self.said.control.push(answer);
