@@ -18,13 +18,14 @@ pub struct Hunt {
 impl From<&Hunt> for full::Hunt {
     fn from(hunt: &Hunt) -> Self {
         let Hunt { bug, seeds, simulated, found } = hunt.clone();
-        Self { bug, seeds, simulated, found: found.map(|(case, broken)| ((&case).into(), broken)) }
+        let found = found.map(|(case, broken)| ((&case).into(), broken));
+        Self { bug, seeds, simulated, found, failed_without_bug: vec![] }
     }
 }
 
 pub fn hunt(bug: &'static Bug, first: u64, budget: u64) -> Hunt {
     let cases = (first..first + budget).map(|seed| (&Case::draw(seed)).into());
-    let full::Hunt { bug, seeds, simulated, found } = full::hunt_among(bug, cases);
+    let full::Hunt { bug, seeds, simulated, found, .. } = full::hunt_among(bug, cases);
     Hunt { bug, seeds, simulated, found: found.map(|(case, broken)| (Case::narrow(case), broken)) }
 }
 

@@ -4,7 +4,6 @@ pub mod record;
 
 use crate::bugs::Bug;
 use crate::case::Case;
-use crate::run::Report;
 use crate::runner::{Broken, Failure, run_case};
 use crate::trace::Trace;
 use std::time::Duration;
@@ -23,6 +22,31 @@ pub struct Hunt {
     pub simulated: Duration,
     /// The case that found the bug and its failure; `None` if the budget ran out.
     pub found: Option<(Case, Broken)>,
+    /// The seeds that also failed without the bug, which shows a fault in the product or the simulator.
+    pub failed_without_bug: Vec<u64>,
+}
+
+impl Hunt {
+    /// Returns the seed that found the bug. The error suggests repeating the search with `command`.
+    ///
+    /// # Errors
+    /// No seed found the bug, or a seed also failed without it.
+    pub(crate) fn verdict(&self, command: &str) -> Result<u64, String> {
+        const SIMULATOR: &str = "cargo run --release -p detcd-sim --";
+        let name = self.bug.name;
+        let describe =
+            |seed| format!("{name}: seed {seed} also fails without the bug\nreplay: {SIMULATOR} run {seed}");
+        let mut problems = Vec::from_iter(self.failed_without_bug.iter().map(describe));
+        match &self.found {
+            Some((case, _)) if problems.is_empty() => return Ok(case.swarm.seed.0),
+            Some(_) => {}
+            None => problems.push(format!(
+                "{name}: not found in {} seeds\nrepeat: {SIMULATOR} {command} {name}",
+                self.seeds
+            )),
+        }
+        Err(problems.join("\n"))
+    }
 }
 
 /// Runs up to `budget` seeds from `first` on with the bug enabled, until one fails.
@@ -32,14 +56,24 @@ pub fn hunt(bug: &'static Bug, first: u64, budget: u64) -> Hunt {
 
 /// Runs `cases` with the bug enabled, until one fails.
 pub fn hunt_among(bug: &'static Bug, cases: impl Iterator<Item = Case>) -> Hunt {
-    let mut hunt = Hunt { bug, seeds: 0, simulated: Duration::ZERO, found: None };
+    search(bug, cases, |case| run_case(case, &Trace::default()).map(|report| report.simulated))
+}
+
+/// `run` returns the simulated time of a case that passes.
+fn search(
+    bug: &'static Bug,
+    cases: impl Iterator<Item = Case>,
+    run: impl Fn(&Case) -> Result<Duration, Broken>,
+) -> Hunt {
+    let mut hunt = Hunt { bug, seeds: 0, simulated: Duration::ZERO, found: None, failed_without_bug: vec![] };
     for case in cases {
         hunt.seeds += 1;
         let case = Case { bug: Some(bug.name.to_owned()), ..case };
-        match run_case(&case, &Trace::default()) {
-            Ok(Report { simulated, .. }) => hunt.simulated += simulated,
-            // A seed that also fails without the bug does not count.
-            Err(_) if run_case(&Case { bug: None, ..case.clone() }, &Trace::default()).is_err() => {}
+        match run(&case) {
+            Ok(simulated) => hunt.simulated += simulated,
+            Err(_) if run(&Case { bug: None, ..case.clone() }).is_err() => {
+                hunt.failed_without_bug.push(case.swarm.seed.0);
+            }
             Err(broken) => {
                 hunt.found = Some((case, broken));
                 break;
@@ -80,3 +114,42 @@ pub fn row(hunt: &Hunt) -> String {
 /// The table header for the lines of `row`.
 pub const HEAD: &str =
     "| Bug | Origin | Seeds | Simulated seconds | Caught by |\n| --- | --- | --- | --- | --- |";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    static BUG: Bug = Bug { name: "example", origin: "detcd", budget: 5, story: "" };
+
+    /// Searches the seeds 1 to 5, of which some fail with the bug and others fail in any case.
+    fn verdict(with_bug: &[u64], always: &[u64]) -> Result<u64, String> {
+        let run = |case: &Case| {
+            let seed = case.swarm.seed.0;
+            let fails = always.contains(&seed) || (case.bug.is_some() && with_bug.contains(&seed));
+            if fails { Err(Broken { text: "failed".to_owned() }) } else { Ok(Duration::ZERO) }
+        };
+        search(&BUG, (1..=5).map(Case::draw), run).verdict("mutants")
+    }
+
+    #[test]
+    fn search_stops_at_first_seed_that_finds_bug() {
+        assert_eq!(verdict(&[3, 4], &[5]), Ok(3));
+    }
+
+    #[test]
+    fn exhausted_budget_is_an_error() {
+        let error = verdict(&[], &[]).unwrap_err();
+        assert!(error.contains("not found in 5 seeds") && error.ends_with("-- mutants example"), "{error}");
+    }
+
+    #[test]
+    fn seed_that_fails_without_bug_is_an_error() {
+        let error = verdict(&[3], &[2]).unwrap_err();
+        assert!(
+            error.contains("seed 2 also fails without the bug") && error.ends_with("-- run 2"),
+            "{error}"
+        );
+        let error = verdict(&[], &[2]).unwrap_err();
+        assert!(error.contains("-- run 2\n") && error.contains("not found in 5 seeds"), "{error}");
+    }
+}

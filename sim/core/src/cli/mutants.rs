@@ -37,13 +37,7 @@ pub(super) fn hunt(asked: &Mutants) -> Result<(), String> {
         if asked.writes {
             keep(&hunt, &hunts)?;
         }
-        match hunt.found {
-            Some(_) => Ok(()),
-            None => Err(format!(
-                "{0}: not found in {1} seeds\nrepeat: cargo run --release -p detcd-sim -- mutants {0}",
-                bug.name, hunt.seeds
-            )),
-        }
+        hunt.verdict("mutants").map(drop)
     });
     if asked.writes {
         let table = hunts.into_inner().expect("no panic while it is held").table();

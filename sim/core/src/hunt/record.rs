@@ -155,20 +155,13 @@ replay, with the seed above: {replay}",
 }
 
 fn search_seeds(bug: &'static Bug, first: u64) -> Result<u64, String> {
-    let Bug { name, budget, .. } = bug;
-    let found = hunt(bug, first, u64::from(*budget)).found.map(|(case, _)| case.swarm.seed.0);
-    found.ok_or_else(|| {
-        format!(
-            "{name}: not found in {budget} seeds from {first}
-repeat: cargo run --release -p detcd-sim -- bugs {name}"
-        )
-    })
+    hunt(bug, first, u64::from(bug.budget)).verdict("bugs")
 }
 
 /// Checks that the simulator finds a bug. Needs the build with seeded bugs (`bugs::ARE_BUILT`).
 ///
 /// # Errors
-/// The bug is not found within its budget, or its saved case also fails without it.
+/// The bug is not found within its budget, or a case also fails without it.
 pub fn check(bug: &'static Bug) -> Result<(), String> {
     find(bug, &Hunts::load()?).map(drop)
 }
@@ -177,7 +170,7 @@ pub fn check(bug: &'static Bug) -> Result<(), String> {
 /// `None` if no seed is cached.
 ///
 /// # Errors
-/// Fails if no seed finds the bug.
+/// Fails if no seed finds the bug, or a seed also fails without it.
 pub fn seed_that_finds(bug: &'static Bug, hunts: &Hunts) -> Result<Option<u64>, String> {
     hunts.of(bug).map(|found| search_seeds(bug, found.seed)).transpose()
 }
