@@ -362,6 +362,24 @@ async fn join_rejects_split_survivors_and_foreign_data_dir() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn check_reports_directory_of_another_cluster() {
+    let mut owner = Cluster::alone(&[]).await;
+    owner.kill_all();
+    let owner = &owner.members[0];
+    let report = recover(owner, "check").unwrap();
+    assert!(!report.contains("Warning"), "{report}");
+
+    let data_dir = format!("--data-dir={}", owner.data_dir.display());
+    let members = format!("its members are m1={}", owner.peer_url);
+    let [mut lone, mut three] = [1, 3].map(|size| Cluster::of(size, &[]));
+    three.members[0].flags.push(data_dir.clone());
+    refuses(&three.members[0], "check", &members);
+    lone.members[0].flags.push(data_dir);
+    let report = recover(&lone.members[0], "check").unwrap();
+    assert!(report.lines().any(|line| line.starts_with("Warning") && line.contains(&members)), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn standalone_member_is_replaced_only_if_unused() {
     let mut cluster = Cluster::of(3, &["--strict-bootstrap"]);
     let configured = Vec::from_iter(cluster.members.iter().map(|member| member.flags.clone()));

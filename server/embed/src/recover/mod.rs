@@ -14,8 +14,8 @@ use crate::serve::Encryption;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_flags::{FirstMembers, Settings};
-use detcd_member::config::shell_word;
-use detcd_member::member::recover::swap;
+use detcd_member::config::{listed, shell_word};
+use detcd_member::member::recover::{Host, swap};
 use detcd_net::tls::Tls;
 use detcd_net::{discovery, peer_urls};
 use std::error::Error;
@@ -69,9 +69,17 @@ impl<'s> Machine<'s> {
                     false => Err(standalone::conflict(self.settings, found).into()),
                 };
             }
-            if config.initial_cluster.len() > 1 && place_in(&found.cluster, config).is_none() {
-                return Err("the directory's cluster has no member with the configured peer URLs; correct the configuration, or see \
-                            docs/disaster-recovery.md#split-cluster".into());
+            if place_in(&found.cluster, config).is_none() {
+                let finding = format!(
+                    "the directory's cluster has no member with the configured peer URLs (its members are {})",
+                    listed(found.cluster.members.values())
+                );
+                if config.initial_cluster.len() > 1 {
+                    let remedy = "correct the configuration, or see docs/disaster-recovery.md#split-cluster";
+                    return Err(format!("{finding}; {remedy}").into());
+                }
+                // This is also the case for a lone member that has moved, and for a check with only --data-dir.
+                self.print(&format!("Warning: {finding}. A start would continue that cluster."));
             }
             // Other members repair their values from a peer.
             match if found.has_data && found.is_only_voter { recovery.unreadable_values().await? } else { 0 }
