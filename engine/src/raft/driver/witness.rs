@@ -13,6 +13,7 @@
 //! therefore first echo a padded heartbeat: its appends are small, and would get through a link that drops
 //! full-sized packets until the transport closes it.
 
+use super::queries::Follower;
 use super::{Driver, Output};
 use crate::ids::MemberId;
 use crate::raft::{EntryKind, LogEntry, RaftMessage, RaftMessageKind};
@@ -192,6 +193,20 @@ impl Driver {
                 *ticks += 1;
                 *are_lagging |= *ticks >= patience;
             }
+            self.discount_suspended_witness();
+        }
+    }
+
+    /// I25: check-quorum counts a suspended witness only beside another data member. Otherwise a leader that
+    /// cannot commit would stay in office, and the witness would not vote for its successor.
+    fn discount_suspended_witness(&mut self) {
+        let is_active = |follower: &Follower| follower.is_active && !follower.id.is_witness();
+        if !self.witnesses.is_suspended || self.voting_followers().iter().any(is_active) {
+            return;
+        }
+        probe!("leaving_leader_stepped_down", self.raw.raft.election_elapsed + 1 >= self.election_ticks);
+        for (id, progress) in self.raw.raft.mut_prs().iter_mut() {
+            progress.recent_active &= !MemberId(*id).is_witness();
         }
     }
 
