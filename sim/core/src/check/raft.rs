@@ -97,6 +97,7 @@ impl Raft {
         let (sent, acknowledged) = self.with(|inner| {
             let sent = inner.sent.get(&member).copied().unwrap_or_default();
             inner.forget_terms_of(name, sent);
+            inner.note_recovered_log(member, status);
             (sent, inner.acknowledged.get(&(member, term)).copied().unwrap_or_default())
         });
         if term < sent || last < acknowledged {
@@ -366,6 +367,18 @@ mod tests {
         assert_eq!(after(AppendResponse, 7, status(6, 3, 0, false)), None, "replaced by a later leader");
         assert_eq!(after(AppendResponse, 7, status(5, 6, 0, false)), Some(Promise::PersistedFirst));
         assert_eq!(after(VoteResponse, 0, status(4, 9, 0, false)), Some(Promise::PersistedFirst));
+    }
+
+    #[test]
+    fn witness_log_includes_recovered_entry_that_it_never_acknowledged() {
+        let (raft, witness) = (Raft::default(), MemberId(3).to_witness());
+        for index in [9, 10] {
+            raft.turn("m0", &appends(4, index, "a"), &status(4, index, 0, false));
+        }
+        raft.sends(&message(witness.0, 1, RaftMessageKind::AppendResponse, 4, 9));
+        assert_eq!(raft.electable_log(witness), (4, 9));
+        raft.recovers(witness, "m2", &status(4, 10, 9, false));
+        assert_eq!(raft.electable_log(witness), (4, 10));
     }
 
     #[test]

@@ -48,6 +48,9 @@ pub(super) struct Forgetting {
     promised: BTreeMap<MemberId, LogEnd>,
     /// A lower bound on the newest committed entry that each member has acknowledged, in any term.
     holds_committed: BTreeMap<MemberId, LogEnd>,
+    /// A lower bound on the last entry that each witness has recovered from its disk. It rejects candidates
+    /// without that entry, even if it crashed before acknowledging it.
+    recovered: BTreeMap<MemberId, LogEnd>,
     /// The last log position in each vote request, by candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
     /// The last log position in each member's latest vote or pre-vote request. Cleared when the member
@@ -113,11 +116,16 @@ impl Raft {
     /// Returns the last log position that a member can campaign with. It can be below the member's commit
     /// index, because a leader may commit entries that never reach its own disk.
     pub(crate) fn electable_log(&self, member: MemberId) -> LogEnd {
-        let [offered, committed] = self.with(|inner| {
-            [&inner.forgetting.offered, &inner.forgetting.holds_committed]
-                .map(|logs| logs.get(&member).copied())
-        });
-        offered.into_iter().fold(self.promised_log(member).max(committed.unwrap_or_default()), LogEnd::min)
+        self.with(|inner| {
+            let Forgetting { promised, holds_committed, recovered, offered, .. } = &inner.forgetting;
+            let held =
+                [promised, holds_committed, recovered].into_iter().filter_map(|logs| logs.get(&member));
+            offered
+                .get(&member)
+                .copied()
+                .into_iter()
+                .fold(held.max().copied().unwrap_or_default(), LogEnd::min)
+        })
     }
 
     fn promised_log(&self, member: MemberId) -> LogEnd {
@@ -149,8 +157,9 @@ impl Raft {
     /// Records the directory of a new process, on its first loop iteration.
     pub(crate) fn opens(&self, member: MemberId, directory: Directory) {
         self.with(|inner| {
-            let Forgetting { volumes, incarnations, unaware, offered, .. } = &mut inner.forgetting;
+            let Forgetting { volumes, incarnations, unaware, offered, recovered, .. } = &mut inner.forgetting;
             offered.remove(&member);
+            recovered.remove(&member);
             incarnations.entry(member).or_insert([directory.incarnation].into());
             if volumes.insert(member, directory.volume).is_some_and(|last| last != directory.volume) {
                 unaware.insert(member, inner.sent.get(&member).copied().unwrap_or_default());
@@ -235,6 +244,18 @@ impl Forgetting {
 }
 
 impl Inner {
+    /// Returns the oldest entry that any log has had at `index`, up to `term`.
+    fn oldest_entry(&self, index: u64, term: u64) -> Option<LogEnd> {
+        self.entries.range((index, 0)..=(index, term)).next().map(|((_, term), _)| (*term, index))
+    }
+
+    /// Records the end of the log that a witness has started with. Data members reveal theirs by campaigning.
+    pub(super) fn note_recovered_log(&mut self, member: MemberId, status: &Status) {
+        if let Some(log) = self.oldest_entry(status.last_index, status.term).filter(|_| member.is_witness()) {
+            self.forgetting.recovered.insert(member, log);
+        }
+    }
+
     /// Updates the loss tracking for an outgoing frame, and returns whether the other checks should run.
     pub(super) fn admits_frame(&mut self, message: &PeerMessage) -> bool {
         let (from, all) = (message.from, &mut self.forgetting);
@@ -258,12 +279,12 @@ impl Inner {
         }
         if raft.kind == RaftMessageKind::AppendResponse
             && !raft.reject
-            && let index = raft.index.min(raft.commit)
-            && let Some(((_, term), _)) = self.entries.range((index, 0)..=(index, raft.term)).next()
+            && let Some(log) = self.oldest_entry(raft.index.min(raft.commit), raft.term)
         {
-            let held = all.holds_committed.entry(from).or_default();
-            *held = (*term, index).max(*held);
+            let held = self.forgetting.holds_committed.entry(from).or_default();
+            *held = log.max(*held);
         }
+        let all = &mut self.forgetting;
         let is_broken = match raft.kind {
             _ if raft.reject => false,
             RaftMessageKind::Vote => {
