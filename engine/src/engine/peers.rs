@@ -205,6 +205,13 @@ impl Engine {
         }
     }
 
+    /// Whether the state or the log records a data directory for this member.
+    #[doc(hidden)]
+    pub fn has_started(&self, member: MemberId) -> bool {
+        let applied = self.state.members().get(&member).and_then(|member| member.incarnation);
+        applied.or_else(|| self.incarnation_in_log(member)).is_some()
+    }
+
     /// The incarnation that a member published in an unapplied entry. After a start, this member may not know
     /// that the entry is committed. Even if it is never committed, that directory may have voted, so no other
     /// directory may vote under the same ID.

@@ -228,6 +228,7 @@ impl MainLoop {
                 _ = answer.send(Inspection { term, applied, revision, state_hash: state.hash() });
             }
             Query::Indexes(answer) => _ = answer.send((state.applied().0, self.engine.status().last_index)),
+            Query::HasStarted { member, answer } => _ = answer.send(self.engine.has_started(member)),
             Query::Measurements(answer) => _ = answer.send((self.engine.measurements(), queues)),
             Query::LaggingWatchers { limit, answer } => _ = answer.send(self.engine.lagging_watchers(limit)),
             Query::AdmitSnapshot { announcement, answer } => {

@@ -2,6 +2,7 @@
 
 use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp};
 use detcd_engine::engine::Measurements;
+use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::PeerMessage;
 use detcd_engine::request::RequestError;
 use detcd_engine::snapshot::ReceivedSnapshot;
@@ -17,6 +18,8 @@ pub(crate) enum Query {
     Inspection(oneshot::Sender<Inspection>),
     /// The indexes of the last applied entry and of the last entry in the log.
     Indexes(oneshot::Sender<(u64, u64)>),
+    /// Whether the state or the log records a data directory for a member.
+    HasStarted { member: MemberId, answer: oneshot::Sender<bool> },
     /// The values for `/metrics`.
     Measurements(oneshot::Sender<(Measurements, QueueLengths)>),
     /// At most `limit` of the watchers that are behind.

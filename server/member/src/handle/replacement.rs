@@ -1,6 +1,7 @@
 //! Begins the [replacement](detcd_engine::replacement) of a member. The leader performs the remaining steps.
 
 use super::MemberHandle;
+use crate::query::{Query, ask};
 use detcd_engine::ids::MemberId;
 use detcd_engine::interface::Rejection;
 use detcd_engine::membership::Member;
@@ -21,6 +22,11 @@ impl MemberHandle {
     pub(crate) async fn current_state(&self) -> Result<StateView, RequestError> {
         self.request(Request::MemberList { linearizable: true }, true).await?;
         self.state().await
+    }
+
+    /// Whether this member's state or log records a data directory for `member`.
+    pub(crate) async fn has_started(&self, member: MemberId) -> Result<bool, RequestError> {
+        ask(&self.queries, |answer| Query::HasStarted { member, answer }).await
     }
 
     /// Begins the replacement of a member, and returns the new member's ID.

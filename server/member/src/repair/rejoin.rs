@@ -133,6 +133,15 @@ impl Repairer {
             Decision::Premature => Err(io::Error::other("the old member has not been removed yet")),
             Decision::Grant(found) => {
                 assert_eq!(found.incarnation, None, "ID {} would get a second data directory", found.id);
+                // The state may lack the member's first entry, even if this member applied it before a restart.
+                if member.has_started(found.id).await.map_err(io::Error::other)? {
+                    probe!("started_member_found_in_log");
+                    return Err(io::Error::other(format!(
+                        "member {} has started with another data directory, and only a majority of the members can \
+                         replace it; if this lasts, see docs/disaster-recovery.md#quorum-loss",
+                        found.id
+                    )));
+                }
                 let members = state.members().values().map(PeerMember::from).collect();
                 Ok(Placement { member: found.id.0, members, ..placement(found) })
             }

@@ -45,6 +45,7 @@ async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics)
             Query::State(_)
             | Query::Inspection(_)
             | Query::Indexes(_)
+            | Query::HasStarted { .. }
             | Query::Measurements(_)
             | Query::LaggingWatchers { .. } => unreachable!(),
             Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
@@ -150,6 +151,7 @@ impl Receiving {
                     Query::State(_)
                     | Query::Inspection(_)
                     | Query::Indexes(_)
+                    | Query::HasStarted { .. }
                     | Query::Measurements(_)
                     | Query::LaggingWatchers { .. } => unreachable!(),
                     Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
