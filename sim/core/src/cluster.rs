@@ -114,6 +114,8 @@ struct Slot {
     is_unchecked: bool,
     /// An operator may run `detcd recover` on this machine, which can move it to another cluster.
     is_recoverable: bool,
+    /// A `Misplace` fault has given this machine another member's volume at some time.
+    was_misplaced: bool,
     /// The machine is kept down until `release` is called.
     is_held: bool,
     /// The member's memory may be corrupt, so clients do not call it.
@@ -153,6 +155,7 @@ impl Slot {
             is_survivor: false,
             is_unchecked: false,
             is_recoverable: false,
+            was_misplaced: false,
             is_held: false,
             is_secluded: false,
             replacement: Replacement::None,

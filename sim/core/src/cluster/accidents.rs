@@ -74,6 +74,7 @@ impl Cluster {
             Accident::Swapped { with: from }
         };
         self.slot(place).accident = Some(accident);
+        self.slot(place).was_misplaced = true;
         self.revive(place);
         sleep(duration).await;
         self.end_accident(place);

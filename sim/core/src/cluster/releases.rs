@@ -62,37 +62,56 @@ impl Cluster {
         }
     }
 
-    async fn go_back(&self) {
+    /// Returns an index by which the downgrade is enabled.
+    async fn enable_downgrade(&self) -> u64 {
         let enable = Request::Downgrade(DowngradeRequest::Enable(Release::THIS));
-        let mut enabled_at = 0;
         for place in (0..self.data_members()).cycle() {
-            let Some(member) = self.handle(place) else {
-                sleep(RETRY).await;
-                continue;
-            };
-            let answer = timeout(PATIENCE, member.request(enable.clone(), false)).await;
-            self.trace().event("operator", format_args!("at place {place}: {enable:?}: {answer:?}"), &[]);
-            // `DowngradeInProcess` means that an earlier attempt succeeded but its response was lost.
-            if matches!(answer, Ok(Ok(_) | Err(RequestError::DowngradeInProcess))) {
-                enabled_at = member.status().applied;
-                break;
+            if let Some(member) = self.handle(place) {
+                let answer = timeout(PATIENCE, member.request(enable.clone(), false)).await;
+                self.trace().event("operator", format_args!("at place {place}: {enable:?}: {answer:?}"), &[]);
+                // `DowngradeInProcess` means that an earlier attempt succeeded but its response was lost.
+                if matches!(answer, Ok(Ok(_) | Err(RequestError::DowngradeInProcess))) {
+                    return member.status().applied;
+                }
             }
             sleep(RETRY).await;
         }
+        unreachable!("a cluster has a data member")
+    }
+
+    async fn go_back(&self) {
+        let mut enabled_at = self.enable_downgrade().await;
         self.set_upgrade_state(Releases::GoBack);
         for place in 0..self.size() {
-            // The downgrade may already be complete, if the last member on the later release was removed
-            // meanwhile.
-            let is_ready = || {
-                let status = self.handle(place)?.status();
-                let version = status.cluster_version.max(status.storage_version);
-                Some(status.applied >= enabled_at && version == Release::THIS)
-            };
-            while is_ready() != Some(true) {
+            while !self.may_downgrade(place, enabled_at) {
                 sleep(RETRY).await;
+                if self.is_downgrade_undone(enabled_at) {
+                    enabled_at = self.enable_downgrade().await;
+                }
             }
             self.run_release(place, Release::THIS).await;
         }
+    }
+
+    /// This ignores whether the downgrade is still in progress, because the last member on the later release
+    /// may have been removed.
+    fn may_downgrade(&self, place: usize, enabled_at: u64) -> bool {
+        self.handle(place).map(|member| member.status()).is_some_and(|status| {
+            status.applied >= enabled_at
+                && status.cluster_version.max(status.storage_version) == Release::THIS
+        })
+    }
+
+    /// A misplaced volume can complete the downgrade on a machine with the older release, and then upgrade the
+    /// cluster again on its own machine. Nothing else may end a downgrade early.
+    fn is_downgrade_undone(&self, enabled_at: u64) -> bool {
+        let status = self.leader().and_then(|(leader, _)| Some(self.handle(leader)?.status()));
+        (0..self.size()).any(|place| self.slot(place).was_misplaced)
+            && status.is_some_and(|status| {
+                status.applied >= enabled_at
+                    && status.downgrade.is_none()
+                    && status.cluster_version > Release::THIS
+            })
     }
 
     /// Restarts the member with `release`, and gives it time to become ready before the next member restarts.
