@@ -17,6 +17,10 @@ use bytes::Bytes;
 const REPLACED_DISK_ADVICE: &str =
     "remove the member and add it again (see docs/disaster-recovery.md#member-data-loss)";
 
+/// The places in a leader's queue that clients cannot fill. Otherwise their load could keep a member from
+/// publishing its data directory, without which its peers do not repair it, or from raising an alarm.
+const INTERNAL_COMMANDS_RESERVE: usize = 64;
+
 impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
         let from = message.from;
@@ -236,9 +240,6 @@ impl Engine {
             return;
         }
         for command in commands {
-            if self.proposals.len() >= self.config.pending_requests_max {
-                return;
-            }
             match command::decode(command.clone()) {
                 Ok(proposal) if proposal.id.member == from => self.take_forwarded(&proposal, &command),
                 Ok(proposal) => self.reject_peer(
@@ -250,11 +251,15 @@ impl Engine {
         }
     }
 
-    /// Queues a forwarded command unless it was already applied. A lagging sender may resend an applied
-    /// command, and learns the outcome when it applies the entry.
+    /// Queues a forwarded command unless it was already applied or the queue is full. A lagging sender may
+    /// resend an applied command, and learns the outcome when it applies the entry.
     fn take_forwarded(&mut self, proposal: &Proposal, command: &[u8]) {
         if self.state.was_applied(proposal.id) {
             probe!("forward_already_applied");
+            return;
+        }
+        let reserve = if proposal.id.number == 0 { INTERNAL_COMMANDS_RESERVE } else { 0 };
+        if self.proposals.len() >= self.config.pending_requests_max.saturating_add(reserve) {
             return;
         }
         // The copy avoids retaining the whole frame.
