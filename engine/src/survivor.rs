@@ -69,7 +69,7 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
 }
 
 /// Like [`alone`], but adds a learner to replace each removed member, and advances the revision by
-/// [`revision_jump`].
+/// [`revision_jump`]. It does so even for the only member, whose directory may be an older copy.
 ///
 /// # Errors
 /// See `alone`.
@@ -123,7 +123,7 @@ fn continue_from(
         }
     }
     let mine = mine.ok_or(Unfit::Removed)?;
-    if is_alone {
+    if is_alone && unix_secs.is_none() {
         return Ok(None);
     }
     let term = log.hard_state.term.max(state.applied.1);

@@ -2,11 +2,12 @@
 
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
-use detcd::pb::{MemberListRequest, cluster_client::ClusterClient};
+use detcd::pb::{MemberListRequest, RangeRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
@@ -104,6 +105,8 @@ async fn survives_each_disaster(mut cluster: Cluster) {
         );
         if line == "quorum" {
             assert!(recover(first, line).unwrap().contains("already the only voter"));
+            // The other members keep their places.
+            assert!(recover(first, "quorum --force").unwrap().contains("Done."));
         }
         first.start();
         cluster.members[1..].iter_mut().rev().for_each(join);
@@ -377,6 +380,33 @@ async fn check_reports_directory_of_another_cluster() {
     lone.members[0].flags.push(data_dir);
     let report = recover(&lone.members[0], "check").unwrap();
     assert!(report.lines().any(|line| line.starts_with("Warning") && line.contains(&members)), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undoing_a_restore_advances_the_revision_of_a_lone_member() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    let restore = format!("restore {}", save(member));
+    write(member, "k").await;
+    member.kill();
+    assert!(!recover(member, &restore).unwrap().contains("recover join"));
+    member.start();
+    let seen = write(member, "other").await;
+    member.kill();
+
+    let (live, old) = (member.data_dir.join("member"), replaced(member).remove(0));
+    fs::remove_dir_all(&live).unwrap();
+    fs::rename(old.join("member"), &live).unwrap();
+    let report = recover(member, "quorum").unwrap();
+    assert!(report.contains("nothing was changed") && report.contains("--force"), "{report}");
+    // The revision jumps to a counter that advances once per second.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!recover(member, "quorum --force").unwrap().contains("recover join"));
+    member.start();
+    assert_eq!(keys(member).await, 1);
+    let read = RangeRequest { revision: seen.revision, ..local_range("k") };
+    let error = member.kv().range(read).await.unwrap_err();
+    assert!(error.message().contains("has been compacted"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

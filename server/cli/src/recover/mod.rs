@@ -41,7 +41,7 @@ fn command() -> Command {
         changing(
             "quorum",
             "Continue the cluster from this member alone, after a majority is lost",
-            "Continue although this member was removed or has unreadable values, or something responds at another member's peer URL",
+            "Continue although this member was removed, is the only voter or has unreadable values, or something responds at another member's peer URL",
         ),
         changing("restore", "Create a new cluster from a snapshot file or an archive", despite_peers)
             .args(source_arguments())

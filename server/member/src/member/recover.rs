@@ -204,6 +204,15 @@ impl<'a> Recovery<'a> {
     }
 }
 
+/// What to do after a quorum recovery or a restore.
+fn next_step(has_others: bool) -> &'static str {
+    if has_others {
+        "Start this member, and then run `detcd recover join` on each of the others."
+    } else {
+        "Start this member."
+    }
+}
+
 fn urls_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<Url> {
     members.flat_map(final_urls).filter_map(|url| Url::parse(&url).ok()).collect()
 }

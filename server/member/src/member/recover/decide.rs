@@ -72,7 +72,7 @@ pub(super) fn removed(found: &Summary) -> Option<Risk> {
     risk("this member was removed from its cluster", remedy).filter(|_| found.is_removed)
 }
 
-/// Whether a quorum recovery would change nothing.
+/// Whether the member can serve alone without a quorum recovery.
 pub(super) fn is_recovered(found: &Summary) -> bool {
     found.is_only_voter
         && !(found.is_removed || found.has_lost_entries || found.has_conflict)

@@ -1,10 +1,8 @@
 //! `detcd recover quorum`.
 
-use super::{DRY_RUN, Outcome, Recovery, decide};
+use super::{DRY_RUN, Outcome, Recovery, decide, next_step};
 use crate::config::listed;
 use crate::member::offline;
-
-const NEXT_STEP: &str = "Start this member, and then run `detcd recover join` on each of the others.";
 
 impl Recovery<'_> {
     /// Makes this member the only voter of its cluster.
@@ -21,9 +19,12 @@ impl Recovery<'_> {
                 return Err(format!("{}; {}", risk.finding, risk.remedy).into());
             }
             self.accept(decide::removed(found))?;
-            if decide::is_recovered(found) && !self.is_restoring {
+            let others = listed(found.cluster.members.values().filter(|other| other.id != found.member));
+            let next_step = next_step(!others.is_empty());
+            if decide::is_recovered(found) && !self.is_restoring && !self.is_forced {
+                self.host.print("If clients have seen later revisions than this directory has, add --force.");
                 return self
-                    .leave_as_is(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"))
+                    .leave_as_is(format!("It is already the only voter, so nothing was changed. {next_step}"))
                     .await;
             }
             if found.has_lost_entries {
@@ -33,10 +34,11 @@ impl Recovery<'_> {
             }
             self.require_others_stopped().await?;
             self.accept(decide::unreadable(self.unreadable_values().await.map_err(|it| it.to_string())))?;
-            self.host.print(&format!(
-                "Plan: continue from this member's log, and replace {}. Writes that only they have are lost.",
-                listed(found.cluster.members.values().filter(|other| other.id != found.member))
-            ));
+            self.host.print(&if others.is_empty() {
+                "Plan: continue from this member's log, at a higher revision and without its history.".to_owned()
+            } else {
+                format!("Plan: continue from this member's log, and replace {others}. Writes that only they have are lost.")
+            });
             if self.is_dry_run {
                 return Ok(DRY_RUN.to_owned());
             }
@@ -45,7 +47,7 @@ impl Recovery<'_> {
                 offline::take_over_quorum(&swap.staged, &swap.deps()?).await?;
                 swap.verify(found.member, found.revision).await
             });
-            replaced.await.map(|()| format!("Done. {NEXT_STEP}"))
+            replaced.await.map(|()| format!("Done. {next_step}"))
         })
     }
 }

@@ -1,6 +1,6 @@
 //! `detcd recover restore`.
 
-use super::{DRY_RUN, Outcome, Recovery, decide, unfinished, urls_of};
+use super::{DRY_RUN, Outcome, Recovery, decide, next_step, unfinished, urls_of};
 use crate::clock::unix_secs;
 use crate::config::listed;
 use crate::member::StartError;
@@ -50,6 +50,7 @@ impl Recovery<'_> {
             }
             self.require_saved_members_stopped(&saved_members).await?;
             let (id, revision) = (cluster.id, state.store().revision());
+            let has_others = cluster.members.len() > 1;
             self.host.print(&format!(
                 "Plan: restore {description}. Writes after revision {saved_revision} are lost, and revisions continue from {revision}."
             ));
@@ -74,10 +75,8 @@ impl Recovery<'_> {
                 swap.verify(me, revision).await
             })
             .await?;
-            Ok(format!(
-                "Restored cluster {id}. Start this member, and then run `detcd recover join` on each of the others. \
-                 Do not restore there."
-            ))
+            let caution = if has_others { " Do not restore there." } else { "" };
+            Ok(format!("Restored cluster {id}. {}{caution}", next_step(has_others)))
         })
     }
 
