@@ -2,12 +2,14 @@
 
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
-use detcd::pb::{MemberListRequest, RangeRequest, cluster_client::ClusterClient};
+use detcd::pb::{MemberListRequest, MemberRemoveRequest, RangeRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
+use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
@@ -365,21 +367,28 @@ async fn join_rejects_split_survivors_and_foreign_data_dir() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_directory_of_another_cluster() {
+async fn check_and_quorum_report_directory_of_another_cluster() {
     let mut owner = Cluster::alone(&[]).await;
     owner.kill_all();
     let owner = &owner.members[0];
-    let report = recover(owner, "check").unwrap();
-    assert!(!report.contains("Warning"), "{report}");
-
     let data_dir = format!("--data-dir={}", owner.data_dir.display());
+    for report in [recover(owner, "check"), run(detcd().args(["recover", "check", "--", &data_dir]))] {
+        let report = report.unwrap();
+        assert!(!report.contains("Warning"), "{report}");
+    }
+
     let members = format!("its members are m1={}", owner.peer_url);
     let [mut lone, mut three] = [1, 3].map(|size| Cluster::of(size, &[]));
     three.members[0].flags.push(data_dir.clone());
     refuses(&three.members[0], "check", &members);
     lone.members[0].flags.push(data_dir);
-    let report = recover(&lone.members[0], "check").unwrap();
-    assert!(report.lines().any(|line| line.starts_with("Warning") && line.contains(&members)), "{report}");
+    for (cluster, line) in [(&lone, "check"), (&lone, "quorum"), (&three, "quorum")] {
+        let report = recover(&cluster.members[0], line).unwrap();
+        assert!(
+            report.lines().any(|line| line.starts_with("Warning") && line.contains(&members)),
+            "{report}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -400,13 +409,39 @@ async fn undoing_a_restore_advances_the_revision_of_a_lone_member() {
     let report = recover(member, "quorum").unwrap();
     assert!(report.contains("nothing was changed") && report.contains("--force"), "{report}");
     // The revision jumps to a counter that advances once per second.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(1)).await;
     assert!(!recover(member, "quorum --force").unwrap().contains("recover join"));
     member.start();
     assert_eq!(keys(member).await, 1);
     let read = RangeRequest { revision: seen.revision, ..local_range("k") };
     let error = member.kv().range(read).await.unwrap_err();
     assert!(error.message().contains("has been compacted"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_accepts_a_log_with_the_members_own_removal() {
+    let mut cluster = Cluster::of(5, &["--election-timeout=3000", "--strict-reconfig-check=false"]);
+    cluster.start_all();
+    for member in &cluster.members {
+        write(member, "k").await;
+    }
+    let leader = cluster.leader().await;
+    cluster.members.swap(0, leader);
+    let [leader, leaving, others @ ..] = &mut cluster.members[..] else { unreachable!() };
+    let before = leaving.status().await.unwrap();
+    // The removal reaches two members of five, so it is never committed.
+    others.iter().for_each(|member| member.signal(Signal::STOP));
+    let request = MemberRemoveRequest { id: before.header.unwrap().member_id };
+    let mut client = ClusterClient::new(leader.channel());
+    assert!(!matches!(timeout(Duration::from_secs(2), client.member_remove(request)).await, Ok(Ok(_))));
+    cluster.kill_all();
+
+    let survivor = &mut cluster.members[1];
+    let report = recover(survivor, "check").unwrap();
+    assert!(report.contains("its own removal"), "{report}");
+    assert!(!recover(survivor, "quorum").unwrap().contains("Warning"));
+    survivor.start();
+    write(survivor, "k").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,16 +8,18 @@ pub use detcd_member::member::recover::{Outcome, Recovery};
 pub use host::Machine;
 pub use restore::Backup;
 
-use crate::founders::place_in;
+use crate::founders::{own_urls, place_in};
 use crate::owner::Owner;
 use crate::serve::Encryption;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_member::config::{listed, shell_word};
+use detcd_member::member::offline::Summary;
 use detcd_member::member::recover::{Host, swap};
 use detcd_net::tls::Tls;
 use detcd_net::{discovery, peer_urls};
+use standalone::DEFAULT_PEER_URL;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,16 +71,12 @@ impl<'s> Machine<'s> {
                     false => Err(standalone::conflict(self.settings, found).into()),
                 };
             }
-            if place_in(&found.cluster, config).is_none() {
-                let finding = format!(
-                    "the directory's cluster has no member with the configured peer URLs (its members are {})",
-                    listed(found.cluster.members.values())
-                );
+            if let Some(finding) = self.unknown_urls(found) {
                 if config.initial_cluster.len() > 1 {
                     let remedy = "correct the configuration, or see docs/disaster-recovery.md#split-cluster";
                     return Err(format!("{finding}; {remedy}").into());
                 }
-                // This is also the case for a lone member that has moved, and for a check with only --data-dir.
+                // This is also the case for a lone member that has moved.
                 self.print(&format!("Warning: {finding}. A start would continue that cluster."));
             }
             // Other members repair their values from a peer.
@@ -100,7 +98,25 @@ impl<'s> Machine<'s> {
                 "this directory holds a standalone member, not the configured cluster; choose another member";
             return Box::pin(std::future::ready(Err(refusal.into())));
         }
+        // Only a warning, because the survivor's volume may have been moved to another machine.
+        if let Some(finding) = recovery.found().as_ref().ok().and_then(|found| self.unknown_urls(found)) {
+            self.print(&format!("Warning: {finding}. This continues that cluster."));
+        }
         recovery.quorum()
+    }
+
+    /// Returns a finding if peer URLs are configured, and the directory's cluster has no member at them.
+    fn unknown_urls(&self, found: &Summary) -> Option<String> {
+        let config = &self.settings.server;
+        let is_default = config.initial_cluster.len() == 1 && own_urls(config) == [DEFAULT_PEER_URL];
+        // After its own removal, the log no longer has this member's URLs.
+        let is_unknown = !is_default && !found.is_leaving && place_in(&found.cluster, config).is_none();
+        is_unknown.then(|| {
+            format!(
+                "the directory's cluster has no member with the configured peer URLs (its members are {})",
+                listed(found.cluster.members.values())
+            )
+        })
     }
 
     /// What to do if this process is root, and nothing shows who runs the member.

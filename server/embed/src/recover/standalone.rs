@@ -15,7 +15,7 @@ use detcd_net::tls::Tls;
 use std::error::Error;
 use std::sync::Arc;
 
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+pub(super) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Whether this is the ID of a member without settings, and the settings are those of another.
 fn may_be_leftover(settings: &Settings, member: MemberId) -> bool {

@@ -73,6 +73,8 @@ pub struct Summary {
     pub is_unused: bool,
     /// The member has learned of its removal from its log or from a peer.
     pub is_removed: bool,
+    /// The log has the member's own removal, which may be uncommitted. `cluster` then does not list it.
+    pub is_leaving: bool,
     /// The member has learned from a leader that its WAL lacks entries which it had acknowledged.
     pub has_lost_entries: bool,
     /// The member has detected a conflicting history.
@@ -201,6 +203,7 @@ async fn summarize(
         is_only_voter: [&recovered.meta, &last].iter().all(|meta| meta.voters.iter().eq([&me.member])),
         is_unused: state.view().is_unused(),
         is_removed: data_dir.is_retired().await?,
+        is_leaving: state.removed().contains(&me.member),
         has_lost_entries: matches!(defect, Some(Defect::LostEntries | Defect::Duplicate)),
         is_duplicate: defect == Some(Defect::Duplicate),
         has_conflict: defect == Some(Defect::Conflict) || markers.evidence().is_alarm_due,

@@ -50,6 +50,10 @@ pub(super) fn can_start(
         Err("this member has met a second history; see docs/disaster-recovery.md#two-histories".into())
     } else if found.has_lost_entries {
         Ok("It lacks entries that it acknowledged, so it starts only once it has the leader's state.")
+    } else if found.is_leaving {
+        Ok(
+            "Its log has its own removal. If the remaining members have no quorum, `detcd recover quorum` can revert that.",
+        )
     } else {
         Ok("The member can start from this directory.")
     }
