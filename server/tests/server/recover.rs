@@ -398,6 +398,7 @@ async fn undoing_a_restore_advances_the_revision_of_a_lone_member() {
     let restore = format!("restore {}", save(member));
     write(member, "k").await;
     member.kill();
+    refuses(member, &format!("restore {}", member.data_dir.display()), "it is a directory");
     assert!(!recover(member, &restore).unwrap().contains("recover join"));
     member.start();
     let seen = write(member, "other").await;

@@ -123,8 +123,13 @@ fn open_file(path: &Path) -> io::Result<(File, u64)> {
         }
         _ => error,
     })?;
-    let length = file.metadata()?.len();
-    Ok((file, length))
+    let metadata = file.metadata()?;
+    if metadata.is_dir() {
+        return Err(io::Error::other(
+            "it is a directory, not a snapshot file; to restore an archive, use --archive",
+        ));
+    }
+    Ok((file, metadata.len()))
 }
 
 /// Why it cannot be read, in words.
