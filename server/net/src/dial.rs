@@ -240,7 +240,7 @@ impl Connector {
             Ok(stream) => match stream.get_ref().1.peer_certificates() {
                 Some([leaf, ..]) if self.rejects_witness && is_of_witness(leaf) => {
                     Err(io::Error::other(format!(
-                        "a witness's certificate cannot act as a data member; if this is one, issue its certificate without {WITNESS_NAME}"
+                        "a witness's certificate cannot act as a data member; unless this peer is the witness, issue its certificate without {WITNESS_NAME}"
                     )))
                 }
                 _ => Ok(TokioIo::new(Either::Right(stream))),
