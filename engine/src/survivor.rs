@@ -78,31 +78,31 @@ pub fn with_places(
     me: MemberId,
     this: Release,
     recovered: &Recovered,
-    unix_secs: u64,
+    unix_ms: u64,
 ) -> Result<Option<State>, Unfit> {
-    continue_from(me, this, recovered, Some(unix_secs))
+    continue_from(me, this, recovered, Some(unix_ms))
 }
 
-/// Returns the amount by which a recovery at `unix_secs` advances `known`, the highest known revision.
+/// Returns the amount by which a recovery at `unix_ms` advances `known`, the highest known revision.
 ///
 /// A fixed jump would reuse the revisions of an earlier recovery that left no trace. Instead, the revision
 /// jumps to a time-based counter that advances faster than a cluster can write. The counter stays below
 /// 10^14, which Lua's JSON encoder prints exactly, until 2057.
 #[doc(hidden)]
-pub fn revision_jump(known: i64, unix_secs: u64) -> u64 {
-    const START_OF_2026_SECS: u64 = 1_767_225_600;
-    const REVISIONS_PER_SEC: u64 = 100_000;
-    let counter = unix_secs.saturating_sub(START_OF_2026_SECS).saturating_mul(REVISIONS_PER_SEC);
+pub fn revision_jump(known: i64, unix_ms: u64) -> u64 {
+    const START_OF_2026_MS: u64 = 1_767_225_600_000;
+    const REVISIONS_PER_MS: u64 = 100;
+    let counter = unix_ms.saturating_sub(START_OF_2026_MS).saturating_mul(REVISIONS_PER_MS);
     // Fall back to the fixed jump if the clock is behind or the cluster is ahead of the counter.
     counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
 }
 
-/// Implements [`with_places`] if `unix_secs` is set, and `alone` otherwise.
+/// Implements [`with_places`] if `unix_ms` is set, and `alone` otherwise.
 fn continue_from(
     me: MemberId,
     this: Release,
     recovered: &Recovered,
-    unix_secs: Option<u64>,
+    unix_ms: Option<u64>,
 ) -> Result<Option<State>, Unfit> {
     let Recovered { state, log, .. } = recovered;
     if state.is_joining() || me.is_witness() {
@@ -123,16 +123,16 @@ fn continue_from(
         }
     }
     let mine = mine.ok_or(Unfit::Removed)?;
-    if is_alone && unix_secs.is_none() {
+    if is_alone && unix_ms.is_none() {
         return Ok(None);
     }
     let term = log.hard_state.term.max(state.applied.1);
     let (before, mut jump) = (state.clone(), SKIPPED.into());
     remove_other_members(&mut state, mine);
     state.check_version(me, this)?;
-    if let Some(unix_secs) = unix_secs {
+    if let Some(unix_ms) = unix_ms {
         reserve_slots(&mut state, &before);
-        jump = revision_jump(state.mvcc.revision(), unix_secs);
+        jump = revision_jump(state.mvcc.revision(), unix_ms);
     }
     skip_ahead(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
     Ok(Some(state))
@@ -224,10 +224,11 @@ mod tests {
 
     #[test]
     fn later_recovery_exceeds_earlier_revisions() {
-        let after = |known: i64, unix_secs| known + revision_jump(known, unix_secs).cast_signed();
-        let first = after(500, 1_800_000_000);
-        assert_eq!([7, first + 99_999].map(|known| after(known, 1_800_000_001)), [first + 100_000; 2]);
-        assert_eq!([0, 1_800_000_000].map(|unix_secs| after(first, unix_secs)), [first + 1_000_000_000; 2]);
+        let after = |known: i64, unix_ms| known + revision_jump(known, unix_ms).cast_signed();
+        let first = after(500, 1_800_000_000_000);
+        assert_eq!(first, 3_277_440_000_000, "the counter of earlier releases");
+        assert_eq!([7, first + 99].map(|known| after(known, 1_800_000_000_001)), [first + 100; 2]);
+        assert_eq!([0, 1_800_000_000_000].map(|unix_ms| after(first, unix_ms)), [first + 1_000_000_000; 2]);
     }
 
     #[test]

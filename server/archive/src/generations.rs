@@ -53,7 +53,8 @@ impl Generation {
     /// the revision to a counter of the time.
     pub(crate) fn precedes_recovery(&self, revision: i64) -> bool {
         self.tail.segment().is_some_and(|last| {
-            let counter = revision_jump(0, (last.time_ms / 1000).cast_unsigned()).cast_signed();
+            // Earlier releases advance the counter only once per second.
+            let counter = revision_jump(0, (last.time_ms / 1000 * 1000).cast_unsigned()).cast_signed();
             last.time_ms > 0 && revision >= counter && revision > last.last_revision()
         })
     }

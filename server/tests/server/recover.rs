@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
@@ -409,8 +409,6 @@ async fn undoing_a_restore_advances_the_revision_of_a_lone_member() {
     fs::rename(old.join("member"), &live).unwrap();
     let report = recover(member, "quorum").unwrap();
     assert!(report.contains("nothing was changed") && report.contains("--force"), "{report}");
-    // The revision jumps to a counter that advances once per second.
-    sleep(Duration::from_secs(1)).await;
     assert!(!recover(member, "quorum --force").unwrap().contains("recover join"));
     member.start();
     assert_eq!(keys(member).await, 1);

@@ -7,7 +7,7 @@
 //! resumes from it.
 
 use super::initialize::{Opening, recovery_term};
-use crate::clock::unix_secs;
+use crate::clock::unix_ms;
 use crate::disk::{Disk, DiskError};
 use crate::logging::MembershipLog;
 use crate::storage::checkpoint::write_manifest;
@@ -54,7 +54,7 @@ pub(super) async fn provide_values(
 pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Meta { cluster, member, .. } = *meta;
     if opening.reserves_slots {
-        return survivor::with_places(member, opening.engine.release, recovered, unix_secs());
+        return survivor::with_places(member, opening.engine.release, recovered, unix_ms().cast_unsigned());
     }
     let Some(state) = survivor::alone(member, opening.engine.release, recovered)? else {
         tracing::warn!(

@@ -1,7 +1,7 @@
 //! `detcd recover restore`.
 
 use super::{DRY_RUN, Outcome, Recovery, decide, next_step, unfinished, urls_of};
-use crate::clock::unix_secs;
+use crate::clock::unix_ms;
 use crate::config::listed;
 use crate::member::StartError;
 use crate::storage::value_store::ValueChunks;
@@ -33,7 +33,7 @@ pub struct Founding<'a> {
 /// Returns how far to advance a backup's revision, so that it exceeds any revision that a client has seen.
 pub fn default_bump(recovery: &Recovery<'_>, saved_revision: i64) -> u64 {
     let known = recovery.found.as_ref().map_or(0, |found| found.revision).max(saved_revision);
-    known.abs_diff(saved_revision) + revision_jump(known, unix_secs())
+    known.abs_diff(saved_revision) + revision_jump(known, unix_ms().cast_unsigned())
 }
 
 impl Recovery<'_> {
