@@ -219,6 +219,14 @@ impl History {
         self.epochs[..self.epochs.partition_point(|epoch| epoch.first_index <= index)].last()
     }
 
+    /// Whether this index lies between the log that a recovery continued and the state that it produced.
+    fn is_gap(&self, index: u64) -> bool {
+        index < self.last_index
+            && self
+                .epoch_at(index)
+                .is_some_and(|epoch| epoch.is_chosen && self.epoch_at(index + 1) == Some(epoch))
+    }
+
     pub(crate) fn id_of(&self, term: u64) -> Option<EpochId> {
         self.epochs[self.epochs.binary_search_by_key(&term, |epoch| epoch.term).ok()?].id
     }
@@ -236,7 +244,12 @@ impl History {
         }
         let starts =
             self.epochs.iter().chain(&*other.epochs).map(|epoch| epoch.first_index.max(FIRST_INDEX + 1));
-        let differs = |index: &u64| epochs_at(*index).is_some_and(|(own, other)| own.differs_from(other));
+        // A log without epoch IDs can have a recovery's term, but the recovery has no entries before its last index.
+        let differs = |&index: &u64| {
+            epochs_at(index).is_some_and(|(own, theirs)| {
+                own.differs_from(theirs) || self.is_gap(index) != other.is_gap(index)
+            })
+        };
         match starts.filter(|index| *index <= end).filter(differs).min() {
             Some(index) if index == FIRST_INDEX + 1 => Relation::Unrelated,
             Some(index) => Relation::Fork(index),

@@ -99,6 +99,26 @@ fn recovery_supersedes_only_earlier_histories() {
 }
 
 #[test]
+fn entries_without_ids_fork_from_a_recovery_with_their_term() {
+    let (mut recovered, mut left_behind) = (History::ending_at((8, 2)), History::ending_at((8, 2)));
+    recovered.recover_at((1_000, 3), 7);
+    left_behind.push(3, None);
+    let mut recovered_twice = recovered.clone();
+    recovered_twice.recover_at((2_000, 4), 7);
+    for recovered in [recovered, recovered_twice] {
+        for (other, relation) in [
+            (left_behind.clone(), Relation::Fork(9)),
+            (History::ending_at((999, 3)), Relation::Fork(999)),
+            // The recovered state itself, as an earlier release stores it.
+            (History::ending_at((1_000, 3)), Relation::Unknown),
+            (recovered.clone(), Relation::Prefix),
+        ] {
+            assert_eq!([recovered.compare(&other), other.compare(&recovered)], [relation; 2], "{other:?}");
+        }
+    }
+}
+
+#[test]
 fn epoch_id_is_read_from_first_entry() {
     let id = EpochId::derive(1, 2);
     let entry = |index, term, data| LogEntry { term, index, kind: EntryKind::Commands, data };
