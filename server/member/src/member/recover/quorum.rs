@@ -34,11 +34,12 @@ impl Recovery<'_> {
             }
             self.require_others_stopped().await?;
             self.accept(decide::unreadable(self.unreadable_values().await.map_err(|it| it.to_string())))?;
-            self.host.print(&if others.is_empty() {
-                "Plan: continue from this member's log, at a higher revision and without its history.".to_owned()
-            } else {
-                format!("Plan: continue from this member's log, and replace {others}. Writes that only they have are lost.")
-            });
+            self.host.print(
+                "Plan: continue from this member's log, at a higher revision and without its history.",
+            );
+            if !others.is_empty() {
+                self.host.print(&format!("It replaces {others}. Writes that only they have are lost."));
+            }
             if self.is_dry_run {
                 return Ok(DRY_RUN.to_owned());
             }
