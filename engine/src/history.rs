@@ -219,14 +219,6 @@ impl History {
         self.epochs[..self.epochs.partition_point(|epoch| epoch.first_index <= index)].last()
     }
 
-    /// Whether this index lies between the log that a recovery continued and the state that it produced.
-    fn is_gap(&self, index: u64) -> bool {
-        index < self.last_index
-            && self
-                .epoch_at(index)
-                .is_some_and(|epoch| epoch.is_chosen && self.epoch_at(index + 1) == Some(epoch))
-    }
-
     pub(crate) fn id_of(&self, term: u64) -> Option<EpochId> {
         self.epochs[self.epochs.binary_search_by_key(&term, |epoch| epoch.term).ok()?].id
     }
@@ -247,7 +239,7 @@ impl History {
         // A log without epoch IDs can have a recovery's term, but the recovery has no entries before its last index.
         let differs = |&index: &u64| {
             epochs_at(index).is_some_and(|(own, theirs)| {
-                own.differs_from(theirs) || self.is_gap(index) != other.is_gap(index)
+                own.differs_from(theirs) || self.has_skipped(index) != other.has_skipped(index)
             })
         };
         match starts.filter(|index| *index <= end).filter(differs).min() {
@@ -273,7 +265,11 @@ impl History {
 
     /// Whether a recovery skipped this index, so that any entry there belongs to another history.
     pub(crate) fn has_skipped(&self, index: u64) -> bool {
-        [index, index + 1].into_iter().all(|index| self.epoch_at(index).is_some_and(|epoch| epoch.is_chosen))
+        // A recovery's only entry is at the last index of its epoch.
+        index < self.last_index
+            && self
+                .epoch_at(index)
+                .is_some_and(|epoch| epoch.is_chosen && self.epoch_at(index + 1) == Some(epoch))
     }
 
     /// Whether the last epoch is a restore or a recovery, meaning that no leader has committed anything

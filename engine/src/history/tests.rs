@@ -119,6 +119,18 @@ fn entries_without_ids_fork_from_a_recovery_with_their_term() {
 }
 
 #[test]
+fn recovery_skips_only_the_indexes_before_its_state() {
+    let mut history = History::ending_at((8, 2));
+    let skipped = |history: &History| Vec::from_iter((1..30).filter(|index| history.has_skipped(*index)));
+    history.recover_at((11, 3), 7);
+    assert_eq!(skipped(&history), [9, 10]);
+    history.recover_at((14, 4), 7);
+    assert_eq!(skipped(&history), [9, 10, 12, 13]);
+    history.push(5, None);
+    assert_eq!(skipped(&history), [9, 10, 12, 13]);
+}
+
+#[test]
 fn epoch_id_is_read_from_first_entry() {
     let id = EpochId::derive(1, 2);
     let entry = |index, term, data| LogEntry { term, index, kind: EntryKind::Commands, data };
