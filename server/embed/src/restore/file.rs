@@ -126,7 +126,7 @@ fn open_file(path: &Path) -> io::Result<(File, u64)> {
     let metadata = file.metadata()?;
     if metadata.is_dir() {
         return Err(io::Error::other(
-            "it is a directory, not a snapshot file; to restore an archive, use --archive",
+            "it is a directory, not a snapshot file; to restore an archive, run `detcd recover restore --archive`",
         ));
     }
     Ok((file, metadata.len()))
