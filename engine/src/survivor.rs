@@ -65,7 +65,15 @@ pub enum Unfit {
 /// # Errors
 /// The member has no state that a cluster could continue from.
 pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
-    continue_from(me, this, recovered, None)
+    let replayed = Replayed::of(me, recovered)?;
+    if replayed.is_alone {
+        return Ok(None);
+    }
+    let Replayed { mut state, mine, term, .. } = replayed;
+    remove_other_members(&mut state, mine);
+    state.check_version(me, this)?;
+    skip_ahead(&mut state, term, SKIPPED.into()).ok_or(Unfit::Exhausted)?;
+    Ok(Some(state))
 }
 
 /// Like [`alone`], but adds a learner to replace each removed member, and advances the revision by
@@ -74,13 +82,15 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
 /// # Errors
 /// See `alone`.
 #[doc(hidden)]
-pub fn with_places(
-    me: MemberId,
-    this: Release,
-    recovered: &Recovered,
-    unix_ms: u64,
-) -> Result<Option<State>, Unfit> {
-    continue_from(me, this, recovered, Some(unix_ms))
+pub fn with_places(me: MemberId, this: Release, recovered: &Recovered, unix_ms: u64) -> Result<State, Unfit> {
+    let Replayed { state: before, mine, term, .. } = Replayed::of(me, recovered)?;
+    let mut state = before.clone();
+    remove_other_members(&mut state, mine);
+    state.check_version(me, this)?;
+    reserve_slots(&mut state, &before);
+    let jump = revision_jump(state.mvcc.revision(), unix_ms);
+    skip_ahead(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
+    Ok(state)
 }
 
 /// Returns the amount by which a recovery at `unix_ms` advances `known`, the highest known revision.
@@ -97,45 +107,38 @@ pub fn revision_jump(known: i64, unix_ms: u64) -> u64 {
     counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
 }
 
-/// Implements [`with_places`] if `unix_ms` is set, and `alone` otherwise.
-fn continue_from(
-    me: MemberId,
-    this: Release,
-    recovered: &Recovered,
-    unix_ms: Option<u64>,
-) -> Result<Option<State>, Unfit> {
-    let Recovered { state, log, .. } = recovered;
-    if state.is_joining() || me.is_witness() {
-        return Err(Unfit::Joining);
-    }
-    let mut state = state.clone();
-    let mut mine = state.members().get(&me).cloned();
-    // A possibly uncommitted membership change does not make this the only voter, because the previous voters
-    // would have to commit it.
-    let mut is_alone = is_only_voter(&state, me);
-    for entry in &log.entries {
-        let is_committed = entry.index <= log.hard_state.commit;
-        apply_offline(&mut state, entry).map_err(|cause| Unfit::Entry { index: entry.index, cause })?;
-        is_alone = (is_alone || is_committed) && is_only_voter(&state, me);
-        let found = state.members().get(&me).cloned();
-        if is_committed || found.is_some() {
-            mine = found;
+/// The result of applying a member's whole log, including its uncommitted entries.
+struct Replayed {
+    state: State,
+    /// The member's own entry, even if an uncommitted entry has removed it from `state`.
+    mine: Member,
+    /// The highest term that the member has reached.
+    term: u64,
+    /// Whether the member needs no other vote. A possibly uncommitted membership change does not make it the
+    /// only voter, because the previous voters would have to commit it.
+    is_alone: bool,
+}
+
+impl Replayed {
+    fn of(me: MemberId, Recovered { state, log, .. }: &Recovered) -> Result<Replayed, Unfit> {
+        if state.is_joining() || me.is_witness() {
+            return Err(Unfit::Joining);
         }
+        let mut state = state.clone();
+        let mut mine = state.members().get(&me).cloned();
+        let mut is_alone = is_only_voter(&state, me);
+        for entry in &log.entries {
+            let is_committed = entry.index <= log.hard_state.commit;
+            apply_offline(&mut state, entry).map_err(|cause| Unfit::Entry { index: entry.index, cause })?;
+            is_alone = (is_alone || is_committed) && is_only_voter(&state, me);
+            let found = state.members().get(&me).cloned();
+            if is_committed || found.is_some() {
+                mine = found;
+            }
+        }
+        let term = log.hard_state.term.max(state.applied.1);
+        Ok(Replayed { state, mine: mine.ok_or(Unfit::Removed)?, term, is_alone })
     }
-    let mine = mine.ok_or(Unfit::Removed)?;
-    if is_alone && unix_ms.is_none() {
-        return Ok(None);
-    }
-    let term = log.hard_state.term.max(state.applied.1);
-    let (before, mut jump) = (state.clone(), SKIPPED.into());
-    remove_other_members(&mut state, mine);
-    state.check_version(me, this)?;
-    if let Some(unix_ms) = unix_ms {
-        reserve_slots(&mut state, &before);
-        jump = revision_jump(state.mvcc.revision(), unix_ms);
-    }
-    skip_ahead(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
-    Ok(Some(state))
 }
 
 /// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost

@@ -438,6 +438,9 @@ async fn check_accepts_a_log_with_the_members_own_removal() {
     let survivor = &mut cluster.members[1];
     let report = recover(survivor, "check").unwrap();
     assert!(report.contains("its own removal"), "{report}");
+    let mut other = Cluster::of(3, &[]);
+    other.members[0].flags.push(format!("--data-dir={}", survivor.data_dir.display()));
+    refuses(&other.members[0], "check", "no member with the configured peer URLs");
     assert!(!recover(survivor, "quorum").unwrap().contains("Warning"));
     survivor.start();
     write(survivor, "k").await;

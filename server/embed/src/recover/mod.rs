@@ -109,8 +109,7 @@ impl<'s> Machine<'s> {
     fn unknown_urls(&self, found: &Summary) -> Option<String> {
         let config = &self.settings.server;
         let is_default = config.initial_cluster.len() == 1 && own_urls(config) == [DEFAULT_PEER_URL];
-        // After its own removal, the log no longer has this member's URLs.
-        let is_unknown = !is_default && !found.is_leaving && place_in(&found.cluster, config).is_none();
+        let is_unknown = !is_default && place_in(&found.cluster, config).is_none();
         is_unknown.then(|| {
             format!(
                 "the directory's cluster has no member with the configured peer URLs (its members are {})",

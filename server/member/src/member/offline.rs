@@ -21,8 +21,10 @@ use detcd_engine::history::History;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::snapshot::meta_of;
+use detcd_engine::state::State;
 use detcd_engine::storage::Limits;
 use futures_util::future::{LocalBoxFuture, join_all};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,6 +60,7 @@ pub(super) enum Comparison {
 #[non_exhaustive]
 pub struct Summary {
     pub member: MemberId,
+    /// The members after the last entry. It includes this member even if `is_leaving` is set.
     pub cluster: InitialCluster,
     /// The term of the last entry.
     pub term: u64,
@@ -73,8 +76,8 @@ pub struct Summary {
     pub is_unused: bool,
     /// The member has learned of its removal from its log or from a peer.
     pub is_removed: bool,
-    /// The log has the member's own removal, which may be uncommitted. `cluster` then does not list it.
-    pub is_leaving: bool,
+    /// The log has the member's own removal, which may be uncommitted.
+    pub(super) is_leaving: bool,
     /// The member has learned from a leader that its WAL lacks entries which it had acknowledged.
     pub has_lost_entries: bool,
     /// The member has detected a conflicting history.
@@ -186,7 +189,11 @@ async fn summarize(
     let peers = &peers(me, opening, deps);
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
     let mut recovered = read_files(opening, &files).await?.recovered;
-    let state = survivor::provide_values(&mut recovered, store).await?;
+    let mut members = BTreeMap::new();
+    let keep_own =
+        |state: &State| members.extend(state.members().get(&me.member).map(|own| (own.id, own.clone())));
+    let state = survivor::provide_values(&mut recovered, store, keep_own).await?;
+    members.extend(state.members().clone());
     let (log, base) = (&recovered.log, recovered.state.history());
     let committed =
         base.clone().followed_by(log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit));
@@ -195,7 +202,7 @@ async fn summarize(
     let (last, defect) = (meta_of(&state), markers.defect());
     Ok(Summary {
         member: me.member,
-        cluster: InitialCluster { id: me.cluster, members: state.members().clone() },
+        cluster: InitialCluster { id: me.cluster, members },
         term: last.term,
         index: last.index,
         revision: state.store().revision(),

@@ -84,7 +84,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     wal.record_extent(name.index).await?;
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
-        survivor::provide_values(&mut recovered, &store).await?;
+        survivor::provide_values(&mut recovered, &store, |_| ()).await?;
         let survivor = survivor::of(&meta, opening, &recovered);
         let survivor = survivor.map_err(|cause| StartError::NoSurvivor { dir: dir.clone(), cause })?;
         if let Some(state) = survivor {

@@ -26,13 +26,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Loads all values that the entries after the recovered state will read, and returns the state after those
-/// entries.
+/// entries. Calls `observe` with the state before each entry.
 pub(super) async fn provide_values(
     recovered: &mut Recovered,
     store: &Arc<ValueStore>,
+    mut observe: impl FnMut(&State),
 ) -> Result<State, DiskError> {
     let mut ahead = recovered.state.clone();
     for entry in &recovered.log.entries {
+        observe(&ahead);
         let provided = store.prepare(&mut ahead, entry).await.map_err(|error| {
             let remedy = "to continue without it, run `detcd util salvage --force-new-cluster`";
             DiskError {
@@ -54,7 +56,8 @@ pub(super) async fn provide_values(
 pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Meta { cluster, member, .. } = *meta;
     if opening.reserves_slots {
-        return survivor::with_places(member, opening.engine.release, recovered, unix_ms().cast_unsigned());
+        let now_ms = unix_ms().cast_unsigned();
+        return survivor::with_places(member, opening.engine.release, recovered, now_ms).map(Some);
     }
     let Some(state) = survivor::alone(member, opening.engine.release, recovered)? else {
         tracing::warn!(
