@@ -224,6 +224,38 @@ async fn member_with_extra_writes_requires_force_to_join() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
+    let put_back = |member: &Process| {
+        let (live, kept) = (member.data_dir.join("member"), replaced(member).into_iter().max().unwrap());
+        fs::remove_dir_all(&live).unwrap();
+        fs::rename(kept.join("member"), &live).unwrap();
+    };
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.start_all();
+    write(&cluster.members[0], "k1").await;
+    is_whole(&cluster, 1).await;
+    cluster.kill_all();
+    recover(&cluster.members[0], "quorum").unwrap();
+    cluster.members[0].start();
+    cluster.members[1..].iter_mut().for_each(join_by_force);
+    write(&cluster.members[0], "k2").await;
+    is_whole(&cluster, 2).await;
+    cluster.kill_all();
+
+    // Undoing the recovery hands out the same IDs again.
+    let [first, second, _] = &mut cluster.members[..] else { unreachable!() };
+    put_back(first);
+    recover(first, "quorum").unwrap();
+    first.start();
+    // This is the state after an interruption between the cluster's change and the directory's.
+    recover(second, "join --force").unwrap();
+    put_back(second);
+    refuses(second, "join", "the cluster lacks this member's entries");
+    cluster.members[1..].iter_mut().for_each(join_by_force);
+    is_whole(&cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn founder_restore_is_rejected_while_added_members_run() {
     let mut cluster = Cluster::alone(&[]).await;
     let mut second = cluster.newcomer("m2", &[]);

@@ -59,10 +59,11 @@ impl Repairer {
         let mut state = member.state().await.map_err(io::Error::other)?;
         let is_applicant = matches!(request.wanted, Some(Wanted::Place(_)));
         let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
-        // A removed member may request the history, because it also receives it in response to its Raft
-        // messages.
+        // A member that was removed or has not started has no recorded incarnation. It may request the history,
+        // because it also receives it in response to its Raft messages.
+        let was_added = state.members().contains_key(&from) || state.removed().contains(&from);
         let is_known = recorded == Some(Incarnation(request.incarnation))
-            || matches!(request.wanted, Some(Wanted::History(_))) && state.removed().contains(&from);
+            || matches!(request.wanted, Some(Wanted::History(_))) && recorded.is_none() && was_added;
         if !is_applicant && (request.cluster != member.cluster.0 || !is_known) {
             return Err(io::Error::other(UNKNOWN_CALLER));
         }

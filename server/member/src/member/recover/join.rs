@@ -30,10 +30,13 @@ impl Recovery<'_> {
             let clusters = decide::one_cluster(&peers)?;
             let is_member =
                 !self.is_restoring && found.is_some_and(|found| decide::is_member(found, &clusters));
-            if is_member && !self.is_forced {
+            let comparisons = self.compare_histories(&clusters).await?;
+            // The ID is insufficient, because two recoveries from the same state hand out the same IDs.
+            let has_forked = comparisons.iter().any(|it| matches!(it, Comparison::Lacks(_)));
+            if is_member && !has_forked && !self.is_forced {
                 return self.leave_as_is("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned()).await;
             }
-            self.require_nothing_lost(&clusters).await?;
+            self.require_nothing_lost(&comparisons)?;
             let (cluster, place) = self.find_place(&clusters).await?;
             // Request a replacement only if some member has started. A newly restored cluster cannot commit
             // one, because it needs this member's vote.
@@ -85,23 +88,33 @@ impl Recovery<'_> {
         Ok(peers)
     }
 
-    /// Checks that the cluster has all of this member's entries. A restored cluster is exempt: it has another
-    /// ID, and is expected to lack later writes.
-    async fn require_nothing_lost(&self, clusters: &[&InitialCluster]) -> Result<(), Box<dyn Error>> {
-        let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else { return Ok(()) };
+    /// Compares this directory's history with that of each other member. A restored cluster is exempt: it has
+    /// another ID, and is expected to lack later writes.
+    async fn compare_histories(
+        &self,
+        clusters: &[&InitialCluster],
+    ) -> Result<Vec<Comparison>, Box<dyn Error>> {
+        let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else {
+            return Ok(Vec::new());
+        };
         let members =
             clusters.iter().filter(|it| it.id == found.cluster.id).flat_map(|it| it.members.values());
         let mut others =
             Vec::from_iter(members.filter(|it| it.id != found.member && it.has_started()).cloned());
         others.sort_by_key(|member| member.id);
         others.dedup_by_key(|member| member.id);
-        let comparisons = found.compare_with(&others, &self.target, &self.host.deps(None)?).await;
+        Ok(found.compare_with(&others, &self.target, &self.host.deps(None)?).await)
+    }
+
+    /// Checks that the cluster has all of this member's entries.
+    fn require_nothing_lost(&self, comparisons: &[Comparison]) -> Result<(), Box<dyn Error>> {
+        let Ok(found) = &self.found else { return Ok(()) };
         if comparisons.iter().any(|it| matches!(it, Comparison::Refused))
             && !comparisons.iter().any(|it| matches!(it, Comparison::Complete | Comparison::Lacks(_)))
         {
             self.host.print("Warning: the cluster cannot compare histories with this member, which may have writes that it lacks.");
         }
-        Ok(self.accept(decide::data_loss_risk(found, &comparisons))?)
+        Ok(self.accept(decide::data_loss_risk(found, comparisons))?)
     }
 
     async fn find_place<'c>(
