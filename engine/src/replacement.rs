@@ -78,16 +78,32 @@ impl<'a> Replacements<'a> {
 
     /// Returns the first change of a replacement (step 1), which adds a learner at these URLs.
     pub fn begin(&self, old: &Member, mut peer_urls: Vec<String>) -> MembershipChange {
-        let is_promoted = !old.is_learner || self.of_new(old.id).is_some_and(|earlier| earlier.is_promoted);
-        let first = first_id(old.id, is_promoted);
-        let mut ids = (0..=ATTEMPT_BITS).map(|attempt| MemberId(first.0 | attempt));
-        let id = ids.find(|id| !self.removed.contains(id)).unwrap_or(first);
+        let id = self.new_id(old, 0);
         peer_urls
             .iter_mut()
             .filter(|url| old.peer_urls.contains(url))
             .for_each(|url| url.push(RESERVED_SUFFIX));
         peer_urls.sort();
         MembershipChange::Add { id, peer_urls, is_learner: true }
+    }
+
+    /// Returns the ID that replaces `old` after a quorum recovery at `unix_ms`.
+    ///
+    /// The history that the recovery abandons may have replaced `old` too, and the leader would take the
+    /// resulting member for its own. A recovery therefore starts in the upper half of the attempts. The time
+    /// makes it unlikely that two recoveries from the same state choose the same ID.
+    pub(crate) fn id_after_recovery(&self, old: &Member, unix_ms: u64) -> MemberId {
+        const HALF: u64 = ATTEMPT_BITS.div_ceil(2);
+        self.new_id(old, HALF + unix_ms % HALF)
+    }
+
+    /// Returns the first ID for a replacement of `old` that has not been removed.
+    fn new_id(&self, old: &Member, first_attempt: u64) -> MemberId {
+        let is_promoted = !old.is_learner || self.of_new(old.id).is_some_and(|earlier| earlier.is_promoted);
+        let first = first_id(old.id, is_promoted);
+        let mut ids =
+            (0..=ATTEMPT_BITS).map(|count| MemberId(first.0 | ((first_attempt + count) & ATTEMPT_BITS)));
+        ids.find(|id| !self.removed.contains(id)).unwrap_or(first)
     }
 
     /// Whether a `member update` has moved the old member away from a URL that the new one has reserved.
@@ -143,6 +159,23 @@ mod tests {
                 (first.new, !is_learner),
                 "it lost its data as a learner"
             );
+        }
+    }
+
+    #[test]
+    fn recovery_avoids_the_ids_of_other_histories() {
+        let old = member(MemberId(7), false);
+        let (members, removed) = (BTreeMap::new(), [old.id].into());
+        let all = Replacements { members: &members, removed: &removed };
+        let mut cancelled = Vec::new();
+        for _ in 0..128 {
+            cancelled.push(begin(&old, &cancelled).new);
+        }
+        let ids = BTreeSet::from_iter((1_000..1_128).map(|unix_ms| all.id_after_recovery(&old, unix_ms)));
+        assert_eq!(ids.len(), 128);
+        for new in ids {
+            assert!(!cancelled.contains(&new), "{new}");
+            assert_eq!(all.of_new(new), Some(Replacement { old: old.id, new, is_promoted: true }));
         }
     }
 

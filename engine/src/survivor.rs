@@ -87,7 +87,7 @@ pub fn with_places(me: MemberId, this: Release, recovered: &Recovered, unix_ms: 
     let mut state = before.clone();
     remove_other_members(&mut state, mine);
     state.check_version(me, this)?;
-    reserve_slots(&mut state, &before);
+    reserve_slots(&mut state, &before, unix_ms);
     let jump = revision_jump(state.mvcc.revision(), unix_ms);
     skip_ahead(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
     Ok(state)
@@ -143,13 +143,13 @@ impl Replayed {
 
 /// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost
 /// members can then join without a client's credentials, and no quorum depends on one until it has caught up.
-fn reserve_slots(state: &mut State, before: &State) {
+fn reserve_slots(state: &mut State, before: &State, unix_ms: u64) {
     for old in before.members().values() {
         let peer_urls = final_urls(old);
         let is_taken = state.members.values().flat_map(final_urls).any(|url| peer_urls.contains(&url));
         // Skip a member that was already being replaced, because its replacement gets the slot.
         if state.removed.contains(&old.id) && !is_taken && before.replacements().of_old(old.id).is_none() {
-            let id = state.replacements().begin(old, Vec::new()).member();
+            let id = state.replacements().id_after_recovery(old, unix_ms);
             state.members.insert(id, Member::new(id, peer_urls, true));
         }
     }
@@ -253,7 +253,7 @@ mod tests {
         before.members.insert(id, Member::new(id, peer_urls, true));
         let mut state = before.clone();
         remove_other_members(&mut state, before.members[&MemberId(1)].clone());
-        reserve_slots(&mut state, &before);
+        reserve_slots(&mut state, &before, 0);
         let places = state.replacements().unfinished().into_iter();
         let mut places = Vec::from_iter(places.map(|place| {
             (state.members[&place.new].peer_urls[0].as_str(), place.is_promoted, place.new.is_witness())
