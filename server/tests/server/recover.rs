@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
@@ -166,6 +166,8 @@ async fn join_repairs_independent_restores_and_old_flags_still_work() {
     refuses(&cluster.members[0], "restore /dev/null", "checksum");
     cluster.members.iter().for_each(|member| drop(recover(member, &restore).unwrap()));
     cluster.members[0].start();
+    let plan = recover(&cluster.members[1], "join --dry-run").unwrap();
+    assert!(plan.contains("Warning: the cluster cannot compare"), "{plan}");
     cluster.members[1..].iter_mut().for_each(join);
     is_whole(&cluster, 1).await;
 
@@ -225,34 +227,50 @@ async fn member_with_extra_writes_requires_force_to_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
-    let put_back = |member: &Process| {
-        let (live, kept) = (member.data_dir.join("member"), replaced(member).into_iter().max().unwrap());
-        fs::remove_dir_all(&live).unwrap();
-        fs::rename(kept.join("member"), &live).unwrap();
-    };
     let mut cluster = Cluster::of(3, &[]);
+    let copies = Vec::from_iter(cluster.members.iter().map(|member| member.data_dir.with_extension("first")));
     cluster.start_all();
-    write(&cluster.members[0], "k1").await;
+    write(&cluster.members[0], "k").await;
     is_whole(&cluster, 1).await;
     cluster.kill_all();
-    recover(&cluster.members[0], "quorum").unwrap();
-    cluster.members[0].start();
-    cluster.members[1..].iter_mut().for_each(join_by_force);
-    write(&cluster.members[0], "k2").await;
-    is_whole(&cluster, 2).await;
-    cluster.kill_all();
-
-    // Undoing the recovery hands out the same IDs again.
-    let [first, second, _] = &mut cluster.members[..] else { unreachable!() };
-    put_back(first);
-    recover(first, "quorum").unwrap();
+    // The same configuration founds a second cluster with the same IDs, in which the third member never starts.
+    for (member, copy) in cluster.members.iter().zip(&copies) {
+        fs::rename(&member.data_dir, copy).unwrap();
+    }
+    let [first, second, third] = &mut cluster.members[..] else { unreachable!() };
     first.start();
-    // This is the state after an interruption between the cluster's change and the directory's.
-    recover(second, "join --force").unwrap();
-    put_back(second);
-    refuses(second, "join", "the cluster lacks this member's entries");
-    cluster.members[1..].iter_mut().for_each(join_by_force);
-    is_whole(&cluster, 1).await;
+    second.start();
+    write(first, "other").await;
+    fs::rename(&copies[2], &third.data_dir).unwrap();
+    refuses(third, "join", "the cluster lacks this member's entries");
+    join_by_force(third);
+    is_whole(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_replaced_in_the_abandoned_history_does_not_stop_the_survivor() {
+    let mut cluster = Cluster::of(5, &[]);
+    cluster.start_all();
+    for member in &cluster.members {
+        write(member, "k").await;
+    }
+    let [survivor, rejoined, ..] = &mut cluster.members[..] else { unreachable!() };
+    survivor.kill();
+    wipe(rejoined);
+    join(rejoined);
+    let id = write(rejoined, "lost").await.member_id;
+    cluster.members[1..].iter_mut().for_each(Process::kill);
+
+    let [survivor, rejoined, ..] = &mut cluster.members[..] else { unreachable!() };
+    recover(survivor, "quorum").unwrap();
+    survivor.start();
+    write(survivor, "k").await;
+    let listed = ClusterClient::new(survivor.channel()).member_list(MemberListRequest::default()).await;
+    assert!(listed.unwrap().into_inner().members.iter().all(|member| member.id != id));
+    assert!(recover(rejoined, "join --dry-run").unwrap().contains("Warning: the cluster cannot compare"));
+    rejoined.start();
+    sleep(Duration::from_secs(3)).await;
+    survivor.kv().put(put("k", "")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,7 +31,7 @@ impl Recovery<'_> {
             let is_member =
                 !self.is_restoring && found.is_some_and(|found| decide::is_member(found, &clusters));
             let comparisons = self.compare_histories(&clusters).await?;
-            // The ID is insufficient, because two recoveries from the same state hand out the same IDs.
+            // The ID is insufficient, because another history can have a member with the same one.
             let has_forked = comparisons.iter().any(|it| matches!(it, Comparison::Lacks(_)));
             if is_member && !has_forked && !self.is_forced {
                 return self.leave_as_is("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned()).await;
@@ -106,15 +106,16 @@ impl Recovery<'_> {
         Ok(found.compare_with(&others, &self.target, &self.host.deps(None)?).await)
     }
 
-    /// Checks that the cluster has all of this member's entries.
+    /// Checks that the cluster has all of this member's entries, and warns if no member can tell.
     fn require_nothing_lost(&self, comparisons: &[Comparison]) -> Result<(), Box<dyn Error>> {
         let Ok(found) = &self.found else { return Ok(()) };
-        if comparisons.iter().any(|it| matches!(it, Comparison::Refused))
-            && !comparisons.iter().any(|it| matches!(it, Comparison::Complete | Comparison::Lacks(_)))
-        {
+        self.accept(decide::data_loss_risk(found, comparisons))?;
+        let is_compared =
+            comparisons.iter().any(|it| matches!(it, Comparison::Complete | Comparison::Lacks(_)));
+        if found.has_data && !found.is_unused && !is_compared {
             self.host.print("Warning: the cluster cannot compare histories with this member, which may have writes that it lacks.");
         }
-        Ok(self.accept(decide::data_loss_risk(found, comparisons))?)
+        Ok(())
     }
 
     async fn find_place<'c>(
