@@ -2,6 +2,7 @@
 
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
+use crate::volumes::refuses_reads;
 use detcd::pb::{MemberListRequest, MemberRemoveRequest, RangeRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use rustix::process::Signal;
@@ -9,7 +10,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
@@ -248,7 +249,7 @@ async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_replaced_in_the_abandoned_history_does_not_stop_the_survivor() {
+async fn member_added_to_the_abandoned_history_stops_the_survivor_only_with_a_majority() {
     let mut cluster = Cluster::of(5, &[]);
     cluster.start_all();
     for member in &cluster.members {
@@ -261,7 +262,7 @@ async fn member_replaced_in_the_abandoned_history_does_not_stop_the_survivor() {
     let id = write(rejoined, "lost").await.member_id;
     cluster.members[1..].iter_mut().for_each(Process::kill);
 
-    let [survivor, rejoined, ..] = &mut cluster.members[..] else { unreachable!() };
+    let [survivor, rejoined, third, fourth, _] = &mut cluster.members[..] else { unreachable!() };
     recover(survivor, "quorum").unwrap();
     survivor.start();
     write(survivor, "k").await;
@@ -269,8 +270,15 @@ async fn member_replaced_in_the_abandoned_history_does_not_stop_the_survivor() {
     assert!(listed.unwrap().into_inner().members.iter().all(|member| member.id != id));
     assert!(recover(rejoined, "join --dry-run").unwrap().contains("Warning: the cluster cannot compare"));
     rejoined.start();
-    sleep(Duration::from_secs(3)).await;
+    is_isolated(rejoined).await;
+    assert!(!serves(rejoined).await);
     survivor.kv().put(put("k", "")).await.unwrap();
+
+    third.start();
+    fourth.start();
+    for member in [survivor, rejoined, third, fourth] {
+        refuses_reads(member).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

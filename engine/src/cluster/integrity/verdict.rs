@@ -35,13 +35,18 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
     // The members of a superseded history always stop. The members of the superseding history must stop only
     // if the superseded one has writes after the fork.
     let has_no_later_writes = theirs.last_write_index < index;
+    // A recovery removes every other member, including those whose addition the survivor had missed.
+    let standing = match theirs.other {
+        Standing::NeverAdded if theirs.history.was_chosen_after(index - 1) => Standing::Removed,
+        standing => standing,
+    };
     let verdict = match (own.has_quorum, theirs.has_quorum) {
         _ if !is_accepted => Verdict::Continue,
         // The other side's membership predates this member's addition.
-        (_, true) if theirs.other == Standing::NeverAdded => Verdict::Continue,
+        (_, true) if standing == Standing::NeverAdded => Verdict::Continue,
         // A history that has removed this member cannot overwrite it. This member's side may be a majority
         // that is temporarily leaderless.
-        (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
+        (false, true) if standing != Standing::Removed => Verdict::Isolate,
         (_, false) if own.history.supersedes(&theirs.history) => Verdict::Continue,
         (true, true) if own.history.supersedes(&theirs.history) && has_no_later_writes => Verdict::Continue,
         _ => Verdict::Alarm,
@@ -116,5 +121,29 @@ mod tests {
         assert_eq!(verdicts(survivor, (real, false, Member)), Some([Continue, Alarm]));
         assert_eq!(verdicts(survivor, (real, true, Member)), Some([Alarm, Alarm]));
         assert_eq!(verdicts(survivor, (early, true, Member)), Some([Continue, Alarm]));
+    }
+
+    #[test]
+    fn recovery_abandons_members_that_it_never_knew() {
+        let mut recovered = led_by(&[1]);
+        recovered.recover_at((1000, 9), 1);
+        let abandoned = &led_by(&[1, 2]);
+        for (survivor_has_quorum, has_quorum) in [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let [removed, unknown] = [Removed, NeverAdded].map(|standing| {
+                verdicts((&recovered, survivor_has_quorum, standing), (abandoned, has_quorum, Member))
+            });
+            assert_eq!(unknown, removed);
+            assert_eq!(unknown.unwrap()[1], Alarm);
+        }
+
+        // An old image of the survivor has the recovery too, but before the fork.
+        recovered.push(10, EpochId::from_number(3));
+        let [real, stale] = &[4, 5].map(|id| {
+            let mut history = recovered.clone();
+            history.push(11, EpochId::from_number(id));
+            history
+        });
+        assert_eq!(verdicts((stale, true, NeverAdded), (real, true, Member)), Some([Alarm, Continue]));
     }
 }
