@@ -227,6 +227,23 @@ async fn member_with_extra_writes_requires_force_to_join() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn join_warns_unless_the_directory_is_compared_or_empty() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    write(&cluster.members[0], "k").await;
+    is_whole(&cluster, 1).await;
+    let member = &mut cluster.members[0];
+    member.kill();
+    let warns = |member: &Process| {
+        recover(member, "join --force --dry-run").unwrap().contains("Warning: the cluster cannot compare")
+    };
+    assert!(!warns(member));
+    fs::write(member.data_dir.join("member/meta"), "garbage").unwrap();
+    assert!(warns(member));
+    wipe(member);
+    assert!(!warns(member));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
     let mut cluster = Cluster::of(3, &[]);
     let copies = Vec::from_iter(cluster.members.iter().map(|member| member.data_dir.with_extension("first")));

@@ -17,7 +17,7 @@ use crate::storage::{inventory, snapshot_file};
 use crate::url::Url;
 use detcd_engine::cluster::start::Defect;
 use detcd_engine::config::Config;
-use detcd_engine::history::History;
+use detcd_engine::history::{History, Relation};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::snapshot::meta_of;
@@ -44,15 +44,24 @@ pub struct Target {
 }
 
 /// How a running member's history relates to a stopped one's.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Comparison {
     /// The running member lacks this entry, which may have been acknowledged.
     Lacks(u64),
     Complete,
-    /// The running member rejected the request: it runs a release before 0.1.2, or does not recognize this
-    /// directory.
-    Refused,
+    /// The running member runs a release before 0.1.2 or does not recognize this directory, or the histories
+    /// lack the epoch IDs that would decide.
+    Unknown,
     Failed(String),
+}
+
+impl Comparison {
+    fn of(own: &History, theirs: &History) -> Comparison {
+        match own.compare(theirs) {
+            Relation::Prefix => Comparison::Complete,
+            relation => relation.fork_index().map_or(Comparison::Unknown, Comparison::Lacks),
+        }
+    }
 }
 
 /// A summary of a data directory's contents, including entries that are not known to be committed.
@@ -104,14 +113,13 @@ impl Summary {
         let compare = |response: io::Result<FetchResponse>| match response.map_err(|error| error.to_string())
         {
             Ok(response) => {
-                let Ok(theirs) = History::decode(response.history) else { return Comparison::Refused };
+                let Ok(theirs) = History::decode(response.history) else { return Comparison::Unknown };
                 // An elected leader has every acknowledged entry, but a member chosen by an operator may not.
                 let is_chosen = theirs.was_chosen_after(self.committed.last_index());
-                let own = if is_chosen { &self.whole_log } else { &self.committed };
-                own.compare(&theirs).fork_index().map_or(Comparison::Complete, Comparison::Lacks)
+                Comparison::of(if is_chosen { &self.whole_log } else { &self.committed }, &theirs)
             }
             Err(cause) if [UNKNOWN_CALLER, UNKNOWN_REQUEST].iter().any(|it| cause.contains(it)) => {
-                Comparison::Refused
+                Comparison::Unknown
             }
             Err(cause) => Comparison::Failed(cause),
         };
@@ -231,4 +239,17 @@ pub(super) fn take_over_quorum<'a>(
         open(&opening, deps, 0).await?.data_dir.release().await;
         Ok(())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn histories_without_epoch_ids_are_not_reported_as_complete() {
+        let own = History::ending_at((12, 3));
+        let recovered_by_earlier_release = History::ending_at((1_000_000_010, 3));
+        assert_eq!(Comparison::of(&own, &recovered_by_earlier_release), Comparison::Unknown);
+        assert_eq!(Comparison::of(&own, &History::ending_at((12, 4))), Comparison::Lacks(12));
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::{DRY_RUN, Outcome, Peer, Recovery, decide};
 use crate::config::{shell_word, sorted_texts};
+use crate::member::StartError;
 use crate::member::offline::Comparison;
 use crate::repair::Applicant;
 use crate::url::Url;
@@ -108,11 +109,16 @@ impl Recovery<'_> {
 
     /// Checks that the cluster has all of this member's entries, and warns if no member can tell.
     fn require_nothing_lost(&self, comparisons: &[Comparison]) -> Result<(), Box<dyn Error>> {
-        let Ok(found) = &self.found else { return Ok(()) };
-        self.accept(decide::data_loss_risk(found, comparisons))?;
+        let may_have_writes = match &self.found {
+            Ok(found) => {
+                self.accept(decide::data_loss_risk(found, comparisons))?;
+                found.has_data && !found.is_unused
+            }
+            Err(error) => !matches!(error, StartError::NotBegun { .. }),
+        };
         let is_compared =
             comparisons.iter().any(|it| matches!(it, Comparison::Complete | Comparison::Lacks(_)));
-        if found.has_data && !found.is_unused && !is_compared {
+        if may_have_writes && !is_compared {
             self.host.print("Warning: the cluster cannot compare histories with this member, which may have writes that it lacks.");
         }
         Ok(())
