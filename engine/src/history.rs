@@ -258,6 +258,14 @@ impl History {
             .any(|epoch| epoch.id.is_some() && other.id_of(epoch.term) == epoch.id)
     }
 
+    /// Whether Raft could have overruled the uncommitted entries of this log in favour of `other`. That
+    /// requires a later term, and that no term has a different leader in each log.
+    pub fn may_yield_to(&self, other: &History) -> bool {
+        let has_rival =
+            |epoch: &Epoch| epoch.id.zip(other.id_of(epoch.term)).is_some_and(|(own, theirs)| own != theirs);
+        other.last().term > self.last().term && !self.epochs.iter().any(has_rival)
+    }
+
     /// Whether a restore or a recovery started an epoch after this index.
     pub fn was_chosen_after(&self, index: u64) -> bool {
         self.epochs.iter().any(|epoch| epoch.is_chosen && epoch.first_index > index)

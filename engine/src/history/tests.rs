@@ -54,6 +54,22 @@ fn history_comparison_matches_log_comparison() {
 }
 
 #[test]
+fn log_yields_only_to_a_later_term_without_rival_leaders() {
+    let own = history_of(&vec![(2, 1), (4, 2)]);
+    for (other, may_yield) in [
+        (vec![(2, 1), (5, 3)], true),
+        (vec![(2, 1), (3, 3), (5, 4)], true),
+        (vec![(2, 0), (4, 0), (5, 0)], true),
+        (vec![(2, 1), (3, 3)], false),
+        (vec![(2, 1), (4, 3)], false),
+        (vec![(2, 1), (4, 3), (5, 4)], false),
+        (vec![(2, 3), (5, 4)], false),
+    ] {
+        assert_eq!(own.may_yield_to(&history_of(&other)), may_yield, "{other:?}");
+    }
+}
+
+#[test]
 fn partial_histories_never_compare_incorrectly() {
     for seed in 1..2000 {
         let logs = two_logs(seed, true);

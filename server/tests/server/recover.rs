@@ -3,7 +3,10 @@
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
 use crate::volumes::refuses_reads;
+use detcd::disk::data_dir::DataDir;
 use detcd::pb::{MemberListRequest, MemberRemoveRequest, RangeRequest, cluster_client::ClusterClient};
+use detcd_engine::raft::LogRecord;
+use detcd_engine::wal;
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use rustix::process::Signal;
 use std::fs;
@@ -243,25 +246,63 @@ async fn join_warns_unless_the_directory_is_compared_or_empty() {
     assert!(!warns(member));
 }
 
+/// Founds two clusters with the same configuration, and so with the same IDs. Two members of the second one
+/// run. The third has the directory of the first one's leader, whose term is returned.
+async fn cluster_with_third_member_from_another_history() -> (Cluster, u64) {
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.start_all();
+    let leader = cluster.leader().await;
+    cluster.members.swap(2, leader);
+    // The second write records the commit of the first.
+    write(&cluster.members[2], "k").await;
+    let term = write(&cluster.members[2], "k").await.raft_term;
+    cluster.kill_all();
+    cluster.members[..2].iter_mut().for_each(wipe);
+    cluster.members[..2].iter_mut().for_each(Process::start);
+    write(&cluster.members[0], "other").await;
+    (cluster, term)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
-    let mut cluster = Cluster::of(3, &[]);
-    let copies = Vec::from_iter(cluster.members.iter().map(|member| member.data_dir.with_extension("first")));
-    cluster.start_all();
-    write(&cluster.members[0], "k").await;
-    is_whole(&cluster, 1).await;
-    cluster.kill_all();
-    // The same configuration founds a second cluster with the same IDs, in which the third member never starts.
-    for (member, copy) in cluster.members.iter().zip(&copies) {
-        fs::rename(&member.data_dir, copy).unwrap();
+    let (mut cluster, _) = cluster_with_third_member_from_another_history().await;
+    refuses(&cluster.members[2], "join", "the cluster lacks this member's entries");
+    join_by_force(&mut cluster.members[2]);
+    is_whole(&cluster, 0).await;
+}
+
+/// Leaves the WAL as if the member had crashed after its first append of entries.
+async fn cut_wal_after_first_entries(member: &Process) {
+    let dir = DataDir::lock(&crate::disk::real_disk(), &member.data_dir).await.unwrap();
+    let (meta, path) = (dir.read_meta().await.unwrap().unwrap(), dir.wal().join("0000000000000001.wal"));
+    dir.release().await;
+    let (cluster, member, incarnation) = (meta.cluster, meta.member, meta.incarnation);
+    let expected = wal::ExpectedSegment { cluster, member, incarnation, number: 1, previous: None };
+    let stored = fs::read(&path).unwrap();
+    let segment = wal::read_segment(stored.clone().into(), &expected, true).unwrap();
+    let (mut kept, mut chain) = wal::encode_header(&segment.header);
+    for record in segment.records {
+        let is_last = matches!(&record, LogRecord::Append { entries, .. } if !entries.is_empty());
+        wal::encode_batch(&mut chain, &[record], kept.len() as u64, &mut kept);
+        if is_last {
+            break;
+        }
     }
-    let [first, second, third] = &mut cluster.members[..] else { unreachable!() };
-    first.start();
-    second.start();
-    write(first, "other").await;
-    fs::rename(&copies[2], &third.data_dir).unwrap();
-    refuses(third, "join", "the cluster lacks this member's entries");
-    join_by_force(third);
+    kept.resize(stored.len(), 0);
+    fs::write(path, kept).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_compares_entries_that_are_not_known_to_be_committed() {
+    // A split vote is rare, but it gives one cluster a later term, which overrules such entries.
+    let mut cluster = eventually("two clusters in their first term", async || {
+        let (cluster, term) = cluster_with_third_member_from_another_history().await;
+        (term == 2 && write(&cluster.members[0], "other").await.raft_term == 2).then_some(cluster)
+    })
+    .await;
+    cut_wal_after_first_entries(&cluster.members[2]).await;
+    refuses(&cluster.members[2], "join", "the cluster lacks this member's entries");
+    join_by_force(&mut cluster.members[2]);
     is_whole(&cluster, 0).await;
 }
 

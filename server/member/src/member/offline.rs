@@ -114,9 +114,11 @@ impl Summary {
         {
             Ok(response) => {
                 let Ok(theirs) = History::decode(response.history) else { return Comparison::Unknown };
-                // An elected leader has every acknowledged entry, but a member chosen by an operator may not.
-                let is_chosen = theirs.was_chosen_after(self.committed.last_index());
-                Comparison::of(if is_chosen { &self.whole_log } else { &self.committed }, &theirs)
+                // The recorded commit index lags, so any entry may have been acknowledged. Only a leader that
+                // was elected later in the same history is certain to have all that were.
+                let is_overruled = self.whole_log.may_yield_to(&theirs)
+                    && !theirs.was_chosen_after(self.committed.last_index());
+                Comparison::of(if is_overruled { &self.committed } else { &self.whole_log }, &theirs)
             }
             Err(cause) if [UNKNOWN_CALLER, UNKNOWN_REQUEST].iter().any(|it| cause.contains(it)) => {
                 Comparison::Unknown
