@@ -2,7 +2,7 @@
 
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
-use crate::volumes::refuses_reads;
+use crate::volumes::{mount, refuses_reads, three, unmount};
 use detcd::disk::data_dir::DataDir;
 use detcd::pb::{MemberListRequest, MemberRemoveRequest, RangeRequest, cluster_client::ClusterClient};
 use detcd_engine::raft::LogRecord;
@@ -269,6 +269,48 @@ async fn join_compares_histories_even_if_the_cluster_lists_the_members_id() {
     refuses(&cluster.members[2], "join", "the cluster lacks this member's entries");
     join_by_force(&mut cluster.members[2]);
     is_whole(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_detects_a_recovery_before_the_cluster_writes_again() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    write(&cluster.members[0], "k").await;
+    is_whole(&cluster, 1).await;
+    cluster.kill_all();
+    let [recovered, second, third] = &mut cluster.members[..] else { unreachable!() };
+    recover(recovered, "quorum").unwrap();
+    second.start();
+    refuses(recovered, "join", "the cluster lacks this member's entries");
+    third.start();
+    write(second, "k").await;
+    join_by_force(recovered);
+    is_whole(&cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_keeps_a_used_directory_that_the_cluster_rejects() {
+    for is_used in [true, false] {
+        let mut cluster = three(&[]).await;
+        if is_used {
+            write(&cluster.members[0], "k").await;
+        }
+        cluster.members.iter_mut().for_each(unmount);
+        cluster.start_all();
+        is_whole(&cluster, 0).await;
+        // The third member must also have recorded the first one's new directory.
+        write(&cluster.members[2], "other").await;
+        let member = &mut cluster.members[0];
+        member.kill();
+        mount(member);
+        if is_used {
+            refuses(member, "join", "by another data directory, and this one has writes");
+            join_by_force(member);
+        } else {
+            join(member);
+        }
+        is_whole(&cluster, 0).await;
+        assert_eq!(replaced(&cluster.members[0]).len(), 1);
+    }
 }
 
 /// Leaves the WAL as if the member had crashed after its first append of entries.

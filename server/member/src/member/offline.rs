@@ -49,17 +49,27 @@ pub(super) enum Comparison {
     /// The running member lacks this entry, which may have been acknowledged.
     Lacks(u64),
     Complete,
-    /// The running member runs a release before 0.1.2 or does not recognize this directory, or the histories
-    /// lack the epoch IDs that would decide.
+    /// The running member runs a release before 0.1.2 or has an empty log, or the histories lack the epoch IDs
+    /// that would decide.
     Unknown,
+    /// The running member has never known this one, or knows it by another directory.
+    Rejected,
     Failed(String),
 }
 
 impl Comparison {
     fn of(own: &History, theirs: &History) -> Comparison {
-        match own.compare(theirs) {
-            Relation::Prefix => Comparison::Complete,
-            relation => relation.fork_index().map_or(Comparison::Unknown, Comparison::Lacks),
+        let (relation, their_end) = (own.compare(theirs), theirs.last_index());
+        // An empty log is a prefix of any history. A joining member has one until it receives a snapshot.
+        if their_end <= 1 {
+            return Comparison::Unknown;
+        }
+        // A log that ends before a recovery belongs to the history that the recovery abandoned.
+        let is_abandoned = own.was_chosen_after(their_end);
+        match relation.fork_index().or(is_abandoned.then_some(their_end + 1)) {
+            Some(index) => Comparison::Lacks(index),
+            None if relation == Relation::Prefix => Comparison::Complete,
+            None => Comparison::Unknown,
         }
     }
 }
@@ -120,9 +130,8 @@ impl Summary {
                     && !theirs.was_chosen_after(self.committed.last_index());
                 Comparison::of(if is_overruled { &self.committed } else { &self.whole_log }, &theirs)
             }
-            Err(cause) if [UNKNOWN_CALLER, UNKNOWN_REQUEST].iter().any(|it| cause.contains(it)) => {
-                Comparison::Unknown
-            }
+            Err(cause) if cause.contains(UNKNOWN_CALLER) => Comparison::Rejected,
+            Err(cause) if cause.contains(UNKNOWN_REQUEST) => Comparison::Unknown,
             Err(cause) => Comparison::Failed(cause),
         };
         responses.into_iter().map(compare).collect()
@@ -253,5 +262,6 @@ mod tests {
         let recovered_by_earlier_release = History::ending_at((1_000_000_010, 3));
         assert_eq!(Comparison::of(&own, &recovered_by_earlier_release), Comparison::Unknown);
         assert_eq!(Comparison::of(&own, &History::ending_at((12, 4))), Comparison::Lacks(12));
+        assert_eq!(Comparison::of(&own, &History::ending_at((1, 1))), Comparison::Unknown);
     }
 }

@@ -134,6 +134,19 @@ pub(super) fn is_member(found: &Summary, clusters: &[&InitialCluster]) -> bool {
     !(found.is_removed || found.has_lost_entries) && clusters.iter().all(lists)
 }
 
+/// Returns the risk of replacing a directory whose member the cluster knows by another one. This one may hold
+/// the real data.
+pub(super) fn other_directory(found: &Summary) -> Option<Risk> {
+    let Summary { member, revision, .. } = found;
+    risk(
+        format!(
+            "the cluster knows member {member} by another data directory, and this one has writes up to revision {revision}"
+        ),
+        "if a member started without its volume, see docs/disaster-recovery.md#two-histories; to set this data aside, add --force",
+    )
+    .filter(|_| !found.is_unused)
+}
+
 /// Returns the risk of losing data by replacing this directory, given how its history compares with each
 /// peer's.
 pub(super) fn data_loss_risk(found: &Summary, comparisons: &[Comparison]) -> Option<Risk> {

@@ -34,7 +34,11 @@ impl Recovery<'_> {
             let comparisons = self.compare_histories(&clusters).await?;
             // The ID is insufficient, because another history can have a member with the same one.
             let has_forked = comparisons.iter().any(|it| matches!(it, Comparison::Lacks(_)));
-            if is_member && !has_forked && !self.is_forced {
+            let is_rejected =
+                comparisons.contains(&Comparison::Rejected) && !comparisons.contains(&Comparison::Complete);
+            if is_member && is_rejected {
+                self.accept(found.and_then(decide::other_directory))?;
+            } else if is_member && !has_forked && !self.is_forced {
                 return self.leave_as_is("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned()).await;
             }
             self.require_nothing_lost(&comparisons)?;
