@@ -1,7 +1,7 @@
 //! Accidents that give a cluster two histories, or a member two processes. No data may be lost, and at most one side may serve.
 
 use crate::on_call::{ctl, run};
-use crate::recover::{is_whole, recover, replaced, save, wipe, write};
+use crate::recovery_steps::{is_whole, recover, replaced, save, wipe, write};
 use crate::volumes::{KEYS, copy, fill, mount, refuses_reads, three, unmount, volume};
 use detcd::pb::{AlarmRequest, maintenance_client::MaintenanceClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};

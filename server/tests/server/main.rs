@@ -37,6 +37,7 @@ mod ports;
 mod proxies;
 mod real_programs;
 mod recover;
+mod recovery_steps;
 mod releases;
 mod restore;
 mod snapshots;

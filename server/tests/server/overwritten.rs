@@ -3,7 +3,7 @@
 use crate::disk::files;
 use crate::histories::keys;
 use crate::on_call::run;
-use crate::recover::{replaced, wipe, write};
+use crate::recovery_steps::{replaced, wipe, write};
 use crate::releases::fixture;
 use crate::volumes::{KEYS, copy, fill};
 use detcd_testkit::{Cluster, Process, detcd, eventually, put};

@@ -2,6 +2,7 @@
 
 use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
+use crate::recovery_steps::{is_whole, join, recover, replaced, save, wipe, write};
 use crate::volumes::{mount, refuses_reads, three, unmount};
 use detcd::disk::data_dir::DataDir;
 use detcd::pb::{MemberListRequest, MemberRemoveRequest, RangeRequest, cluster_client::ClusterClient};
@@ -11,13 +12,9 @@ use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
-
-pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
-    run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
-}
 
 #[track_caller]
 fn refuses(member: &Process, line: &str, cause: &str) {
@@ -26,53 +23,9 @@ fn refuses(member: &Process, line: &str, cause: &str) {
     assert!(error.contains(cause) && replaced(member) == before, "{error}");
 }
 
-pub(crate) fn replaced(member: &Process) -> Vec<PathBuf> {
-    let paths = fs::read_dir(&member.data_dir).into_iter().flatten().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.join("member/meta").exists()).collect()
-}
-
-pub(crate) fn wipe(member: &mut Process) {
-    if member.is_running() {
-        member.kill();
-    }
-    fs::remove_dir_all(&member.data_dir).unwrap();
-}
-
-pub(crate) fn join(member: &mut Process) {
-    recover(member, "join").unwrap();
-    member.start();
-}
-
 fn join_by_force(member: &mut Process) {
     recover(member, "join --force").unwrap();
     member.start();
-}
-
-pub(crate) async fn write(member: &Process, key: &'static str) -> detcd::pb::ResponseHeader {
-    eventually("a put", async || member.kv().put(put(key, "")).await.ok()?.into_inner().header).await
-}
-
-/// Waits until all members vote, and the first two hold this many keys.
-pub(crate) async fn is_whole(cluster: &Cluster, keys: i64) {
-    for member in &cluster.members[..2] {
-        eventually("a whole cluster", async || {
-            let listed = ClusterClient::new(member.channel())
-                .member_list(MemberListRequest { linearizable: true })
-                .await;
-            let listed = listed.ok()?.into_inner().members;
-            let is_whole =
-                listed.len() == 3 && listed.iter().all(|one| !one.is_learner && !one.name.is_empty());
-            (is_whole && member.kv().range(local_range("k")).await.ok()?.into_inner().count == keys)
-                .then_some(())
-        })
-        .await;
-    }
-}
-
-pub(crate) fn save(member: &Process) -> String {
-    let file = member.data_dir.with_extension("db").display().to_string();
-    run(detcd().args(["ctl", "--endpoints", &member.client_url, "snapshot", "save", &file])).unwrap();
-    file
 }
 
 async fn survives_each_disaster(mut cluster: Cluster) {

@@ -1,7 +1,7 @@
 //! Accidents with volumes and disk images. A rename stands for a mount, which needs privileges.
 
 use crate::on_call::{ctl, run};
-use crate::recover::{is_whole, join, recover, replaced, save, wipe, write};
+use crate::recovery_steps::{is_whole, join, recover, replaced, save, wipe, write};
 use detcd::pb::RangeRequest;
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use std::fs;

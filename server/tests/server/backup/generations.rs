@@ -2,7 +2,7 @@
 
 use super::{Archive, now, value};
 use crate::on_call::ctl;
-use crate::recover::{recover, replaced, save};
+use crate::recovery_steps::{recover, replaced, save};
 use detcd_testkit::{Cluster, eventually};
 
 async fn put(cluster: &Cluster, archive: &Archive, value: &str) -> i64 {

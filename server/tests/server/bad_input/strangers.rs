@@ -1,7 +1,7 @@
 //! Snapshots of nobody that a member believes, on its peer port: nothing of them is stored, nor adopted by a start.
 
 use crate::disk::{files, real_disk};
-use crate::recover::replaced;
+use crate::recovery_steps::replaced;
 use detcd::disk::snapshot_file;
 use detcd::pb;
 use detcd::peer::pb::peer_client::PeerClient;
