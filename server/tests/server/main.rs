@@ -1,9 +1,9 @@
-//! The server as its users meet it: the built binary as processes, the library on a real disk and real sockets.
+//! End-to-end tests of the binary and the library, on real disks and sockets.
 //!
-//! One program for all: what it is built with is built and linked once, and tests that wait do so side by side. What
-//! measures has `tests/alone`.
+//! They share one test binary, so that it is linked once and tests that wait run concurrently. Tests that measure
+//! latency are in `tests/alone`.
 
-#![allow(clippy::unwrap_used, reason = "a test ends by a panic")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backup;
 mod bad_input;
