@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -165,9 +166,18 @@ func catchUp(s server) string {
 	restarted := must(c.configs[absent].Start())
 	c.members[absent] = restarted
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
+	// etcd 3.7.5 does not update its applied index when it installs a snapshot. Until it has applied a later entry, it rejects
+	// its own startup proposal as "too many requests", and never serves.
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
+			_, _ = leader.Put(ctx, "later", "")
+		}
+	})
 	must(c.connect(c.endpoints[2]).Get(ctx, "caught up"))
 	took := time.Since(began)
+	cancel()
+	writer.Wait()
 	// Checkpoints follow in the background.
 	time.Sleep(2 * time.Second)
 	_, written, _ := strings.Cut(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/io", restarted.Pid)))), "\nwrite_bytes:")
