@@ -221,6 +221,21 @@ async fn archiver_survives_loss_of_any_member() {
     assert_eq!((archive.ranges().len(), value(&archive.restored(&[]).await, "key")), (1, "2".to_owned()));
 }
 
+// A witness returns the learner's error.
+#[tokio::test(flavor = "multi_thread")]
+async fn archiver_fails_over_from_a_member_that_serves_no_data() {
+    let (mut source, mut archive) = (Cluster::of(3, &["--initial-cluster-witness=m1"]), Archive::anywhere());
+    source.start_all();
+    for member in &source.members {
+        member.has_logged("ready to serve client requests").await;
+    }
+    let revision = crate::recovery_steps::write(&source.members[1], "key").await.revision;
+    archive.start(&source, &[]);
+    archive.has_logged("rpc not supported for learner", 1).await;
+    archive.reaches(revision).await;
+    archive.stop();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn outage_lacks_timestamps_and_becomes_gap_after_compaction() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());

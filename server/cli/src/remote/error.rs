@@ -1,6 +1,7 @@
 //! Classifies failures by whether and when to retry.
 
 use crate::client::is_stale_token;
+use detcd_engine::request::RequestError;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -78,6 +79,10 @@ fn classify(cluster: &str, status: &Status, delay: Duration) -> Error {
     let text = format!("{cluster}: {message}");
     if is_stale_token(message) || is_compacted(status) || message.ends_with("too many requests") {
         return Error::Transient(text, delay);
+    }
+    // Only this member rejects the call, and the next attempt starts with the next URL.
+    if message == RequestError::NotSupportedForLearner.to_string() {
+        return Error::Transient(format!("{text}; that endpoint is a learner or a witness"), RETRY_DELAY);
     }
     let flag = if cluster == SOURCE { "--from-user" } else { "--to-user" };
     if status.code() == Code::PermissionDenied || message.ends_with("user name is empty") {
