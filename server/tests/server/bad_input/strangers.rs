@@ -1,4 +1,4 @@
-//! Snapshots of nobody that a member believes, on its peer port: nothing of them is stored, nor adopted by a start.
+//! A member rejects snapshots from untrusted senders on its peer port. It neither stores them nor loads them at startup.
 
 use crate::disk::{files, real_disk};
 use crate::recovery_steps::replaced;
@@ -15,10 +15,10 @@ use detcd_testkit::{Cluster, Process, channel, eventually, put};
 use std::time::Instant;
 use tonic::Code;
 
-/// What a start would take for the newest snapshot of all.
+/// Higher than that of any real snapshot, so that startup would choose this one.
 const FAR: u64 = 1 << 61;
 
-/// The names and lengths of what is in a member's directory of snapshots.
+/// The names and sizes of the files in the snapshot directory.
 fn snapshots(member: &Process) -> Vec<(String, u64)> {
     let entries = std::fs::read_dir(member.data_dir.join("member/snap")).unwrap();
     let mut found: Vec<(String, u64)> = entries
@@ -48,7 +48,7 @@ fn voters(members: &[InspectResponse]) -> Vec<MemberId> {
     voters
 }
 
-/// A snapshot message of somebody who makes all of it up but the ids, which any client is told.
+/// A forged snapshot message. Only its IDs are real, because any client can read them.
 fn announcement(to: &InspectResponse, from: MemberId, meta: SnapshotMeta) -> Vec<u8> {
     let (kind, term) = (RaftMessageKind::Snapshot, meta.term);
     let raft = RaftMessage { kind, term, snapshot: Some(meta), ..RaftMessage::default() };
@@ -67,7 +67,7 @@ async fn send(member: &Process, announcement: Vec<u8>, piece: Vec<u8>, last: boo
     PeerClient::new(channel(&member.peer_url)).snapshot(chunk).await.unwrap().into_inner()
 }
 
-/// Snapshots of this cluster as it was in an earlier history, which went far: the bytes of the newest one.
+/// Returns the newest snapshot of an earlier, longer history, and restarts the cluster empty with the same IDs.
 async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>) {
     cluster.start_all();
     for member in &cluster.members {
@@ -203,7 +203,7 @@ async fn rejected_snapshots_use_no_disk_and_logging_is_rate_limited() {
             voters: vec![MemberId(me.member)],
             learners: Vec::new(),
         };
-        // Unfinished, each.
+        // Every transfer is incomplete.
         let from = MemberId(me.member ^ 1);
         let piece = vec![0; if number % 100 == 0 { 8_000_000 } else { 8 }];
         assert!(send(member, announcement(&me, from, meta), piece, false).await.refused);
@@ -232,7 +232,7 @@ async fn excess_peer_streams_are_closed_and_newest_are_served() {
         let status = stream.await.unwrap().expect_err("it was served");
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     }
-    // There is always a place for the next one.
+    // A new stream is always accepted.
     let meta = SnapshotMeta { index: 2, term: 1, voters: vec![MemberId(me.member)], learners: Vec::new() };
     let frames = tokio_stream::iter([Frame {
         frame: announcement(&me, MemberId(0xbad), meta).into(),
