@@ -67,6 +67,7 @@ func (k *kubeadmCluster) cutOver() {
 	k.check()
 	k.node.run(manual.block("cutover-switch") + flags)
 	k.becomes("kubectl get pods -n kube-system -o name", "")
+	k.awaitCleanup(0)
 	k.node.run("detcd ctl --endpoints 127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt " +
 		"--cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key --dial-timeout 1m --command-timeout 1m get a")
 	k.node.run("systemd-run --unit follow " + manual.block("cutover-back-follow"))
@@ -102,6 +103,14 @@ func (k *kubeadmCluster) startEmpty(repository string) {
 func (k *kubeadmCluster) awaitPod(repository string) {
 	k.becomes("kubectl get pod -n kube-system etcd-debian -o jsonpath='{.status.containerStatuses[0].image} {..ready} {..restartCount}'",
 		"registry.test/"+repository+"/etcd:3.7.5 true 0")
+	k.awaitCleanup(1)
+}
+
+// awaitCleanup waits until only this many etcd pods have logs. Identical manifests give a static pod the same UID, so the
+// kubelet would count the earlier pod's container, or its log file, as a restart.
+func (k *kubeadmCluster) awaitCleanup(pods int) {
+	k.eventually("the kubelet's garbage collection",
+		k.node.succeeds(fmt.Sprintf("ls /var/log/pods | grep -c ^kube-system_etcd- | grep -x %d", pods)))
 }
 
 func (k *kubeadmCluster) startAPIServer() (stop func()) {
