@@ -116,12 +116,6 @@ clean_cache() {
 # quietly COMMAND..: omits the line that a suite prints for each passing assertion.
 quietly() { "$@" | sed '/^ok/d'; }
 
-# before_minute N COMMAND..: skips a check that would make a run before a merge exceed 45 minutes.
-before_minute() {
-  ! is_past_minute "$1" || skip "this machine is too slow for it; run .ci/run $task"
-  "${@:2}"
-}
-
 task_packages() { installing "Debian packages" .ci/install "${selected[@]%:*}"; }
 
 build_go() {
@@ -254,8 +248,11 @@ task_robustness() {
 task_sim_seeds() { check "$SIM_SEEDS seeds" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
 
 # The model is built from the sources that the simulator has patched.
-seeded_bugs() { "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"; }
-task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" before_minute 27 seeded_bugs; }
+seeded_bugs() {
+  ! is_past_minute 27 || skip "this machine is too slow for it; run .ci/run $task"
+  "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"
+}
+task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" seeded_bugs; }
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
 task_fuzz_targets() {
@@ -316,9 +313,9 @@ build_rustdoc() {
 task_lint_code() {
   check "clippy" with_every_feature clippy --all-targets -- -Dwarnings
   check "rustdoc" build_rustdoc
-  check "detcd with only the feature embed" before_minute 33 cargo check -p detcd --no-default-features --features embed
+  check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
   # A build of the whole workspace unifies features, which hides one that a crate does not request.
-  check "the simulator without the other crates' features" before_minute 33 cargo check -p detcd-sim
+  check "the simulator without the other crates' features" cargo check -p detcd-sim
   check "go vet" env GOGC=400 .ci/lint-scripts vet
 }
 
