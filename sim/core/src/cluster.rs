@@ -31,6 +31,7 @@ pub use backups::Restoration;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::release::Release;
+use detcd_engine::replacement::Replacements;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
 pub(crate) use recovery::{Command, Interruption, Invocation};
@@ -39,6 +40,7 @@ use replace::Replacement;
 pub(crate) use salvage::SalvagePlan;
 use server_sim::handle::MemberHandle;
 use server_sim::metrics::Metrics;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -355,12 +357,21 @@ impl Cluster {
         self.slot(place).up.as_ref()?.member.clone()
     }
 
+    /// Returns the members that the latest membership assigns to this machine.
+    fn members_at(&self, place: usize) -> BTreeMap<MemberId, Member> {
+        let all = self.0.agreement.membership();
+        let here = all.newest().iter().filter(|member| self.0.network.place_of(member) == Some(place));
+        here.map(|member| (member.id, member.clone())).collect()
+    }
+
     /// Returns the member that the latest membership assigns to this machine. If both a member and its
     /// replacement are registered, returns the former.
     pub(crate) fn registered_at(&self, place: usize) -> Option<Member> {
-        let all = self.0.agreement.membership();
-        let here = all.newest().iter().filter(|member| self.0.network.place_of(member) == Some(place));
-        here.min_by_key(|member| member.is_learner).cloned()
+        let (members, removed) = (self.members_at(place), BTreeSet::new());
+        // The role does not identify a replacement, because the member that it replaces may be a learner too.
+        let replacements = Replacements::of(&members, &removed);
+        let originals = members.values().filter(|member| replacements.of_new(member.id).is_none());
+        originals.min_by_key(|member| member.is_learner).cloned()
     }
 
     /// Returns the member running on this machine or, if there is none, the owner of its data directory.

@@ -7,6 +7,7 @@
 use super::Cluster;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
+use detcd_engine::probe;
 use detcd_engine::request::{MembershipChange, Request, Response};
 use madsim::time::{sleep, timeout};
 use server_sim::handle::MemberHandle;
@@ -79,6 +80,8 @@ impl Cluster {
         };
         self.network().register(&peer_urls, place);
         self.change(MembershipChange::Update { id, peer_urls }).await;
+        let learners = self.members_at(place).into_values().filter(|member| member.is_learner).count();
+        probe!("learner_moved_during_replacement", learners > 1);
         // A process that is still bootstrapping needs a restart to get the new flags.
         if self.member(place).is_none() && self.abort(place) {
             self.start(place);
