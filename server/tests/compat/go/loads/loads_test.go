@@ -162,11 +162,11 @@ func TestLoads(t *testing.T) {
 			})
 			switch {
 			case got.peakBytes > s.BudgetBytes:
-				t.Error("detcd exceeded its budget")
+				t.Errorf("detcd exceeded its budget, with %d MiB", got.peakBytes/mib)
 			case got.err != nil:
-				t.Error("detcd did not complete the load")
+				t.Errorf("detcd did not complete the load: %v", got.err)
 			case got.bystanderErr != nil:
-				t.Error("a bystander of detcd failed")
+				t.Errorf("a bystander of detcd failed: %v", got.bystanderErr)
 			case expected.err == nil && got.result != expected.result:
 				t.Errorf("detcd: %s\ncontrol: %s", got.result, expected.result)
 			}
