@@ -12,7 +12,7 @@ use super::role::Role;
 use super::succession::{Evidence, Handover, Succession};
 use super::timing::Timing;
 use crate::config::Config;
-use crate::ids::MemberId;
+use crate::ids::{CommandId, MemberId};
 use crate::membership::MembershipChange;
 use crate::peer_message::{Message, Probe, Protocol, Report};
 use crate::raft::Driver;
@@ -385,6 +385,17 @@ impl Coordinator {
             true => self.peers.all_support(Protocol::WITNESS),
             false => self.leader_probe.all_support_witness,
         }
+    }
+
+    /// Whether a command that arrived at `since` should keep waiting for a report from the boot that sent it.
+    /// If so, the next check sends probes. The wait is limited, because earlier releases report no boot.
+    pub(crate) fn awaits_report(&mut self, now: Time, command: CommandId, since: Time) -> bool {
+        let awaits = now.ms_since(since) < self.timing.patience_ms
+            && !self.peers.has_reported_boot(command.member, command.boot);
+        if awaits {
+            self.probe_at = now;
+        }
+        awaits
     }
 
     pub(crate) fn on_snapshot_sent(&mut self, now: Time, member: MemberId, is_delivered: bool) {

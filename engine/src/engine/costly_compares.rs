@@ -27,6 +27,9 @@ pub(super) struct CostlyCompares {
     waiting: VecDeque<(Waiting, Box<Evaluation>)>,
     /// The transaction whose evaluation is in a `Job::Compare`.
     running: Option<Waiting>,
+    /// Transactions that need swapped branches, while it is unknown whether their members can restore the
+    /// results. That is the case just after an election, or after such a member has restarted.
+    unreported: Vec<(Waiting, Box<Evaluation>)>,
     /// Whether other commands are blocked until an evaluation finishes: the running one, or else the first
     /// waiting one.
     is_holding: bool,
@@ -120,6 +123,14 @@ impl Engine {
         }
     }
 
+    /// Requeues the transactions that no longer wait for a report from their member.
+    pub(super) fn resume_unreported_compares(&mut self) {
+        let resumed = self.costly.unreported.extract_if(.., |(Waiting { queued, .. }, _)| {
+            !self.cluster.awaits_report(self.now, queued.id, queued.since)
+        });
+        self.costly.waiting.extend(resumed);
+    }
+
     /// Returns the command that must begin the next entry, if there is one. It stays at the front of the
     /// queue until `finish_first` is called.
     pub(super) fn decide_compares(&mut self) -> Option<Bytes> {
@@ -151,6 +162,15 @@ impl Engine {
                 let may_swap =
                     member == self.config.member || self.cluster.peers.has_reported_boot(member, boot);
                 if let Some(txn) = evaluation.decide_at(view, may_swap) {
+                    if !may_swap
+                        && evaluation.needs_swap()
+                        && self.cluster.awaits_report(self.now, queued.id, queued.since)
+                    {
+                        probe!("swap_awaited_report");
+                        costly.unreported.extend(costly.waiting.pop_front());
+                        costly.is_holding = false;
+                        continue;
+                    }
                     probe!("compares_decided_by_leader");
                     let proposal =
                         Proposal { id: queued.id, caller: caller.clone(), command: Command::Txn(txn) };

@@ -60,7 +60,7 @@ pub(super) struct Proposals {
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) id: CommandId,
-    since: Time,
+    pub(super) since: Time,
     pub(super) command: Encoded,
 }
 

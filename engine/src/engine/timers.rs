@@ -35,6 +35,7 @@ impl Engine {
         self.run_standby_timers();
         self.run_lease_timers();
         self.retry_forwards();
+        self.resume_unreported_compares();
         self.publish_attributes();
         self.enforce_quota();
         self.disarm_own_alarms();

@@ -13,8 +13,12 @@ use crate::request::{
 /// Rewrites `txn` so that it follows `path`. Set `may_swap` only if the member that responds to the client
 /// calls `restore_results`.
 pub(super) fn decided(txn: &Txn, path: &Path, may_swap: bool) -> Txn {
-    let looks = failures(path) * (COMPARE_LOOKS + 1);
-    rewritten(txn, path, may_swap && looks > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX))
+    rewritten(txn, path, may_swap && needs_swap(path))
+}
+
+/// Whether `path` has too many failing transactions for apply, unless their branches are swapped.
+pub(super) fn needs_swap(path: &Path) -> bool {
+    failures(path) * (COMPARE_LOOKS + 1) > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX)
 }
 
 fn failures(path: &Path) -> u64 {

@@ -7,7 +7,7 @@
 use super::compare::{
     COMPARE_LOOKS, COMPARE_LOOKS_MAX, Path, holds_for, holds_if_absent, looks, looks_per_key, ordering,
 };
-use super::decided::decided;
+use super::decided::{decided, needs_swap};
 use crate::key_range::KeyRange;
 use crate::mvcc::{Missing, Need, Provided, RecordRef, View};
 use crate::request::{Compare, Txn, TxnOp};
@@ -130,6 +130,11 @@ impl Evaluation {
             self.advance();
         }
         Some(decided(&self.txn, self.path.as_ref()?, may_swap))
+    }
+
+    /// Whether the evaluation is done, and apply would reject its result without swapped branches.
+    pub(crate) fn needs_swap(&self) -> bool {
+        self.path.as_ref().is_some_and(needs_swap)
     }
 
     /// The transaction as the client sent it.

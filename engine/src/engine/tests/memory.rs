@@ -77,9 +77,8 @@ fn costly_compares_see_state_at_apply() {
     assert!(cluster.out.contains("else: put"), "{}", cluster.out);
 }
 
-#[test]
-fn failing_nested_transactions_may_exceed_compare_limit() {
-    let mut cluster = cluster(3);
+/// A transaction with more failing nested transactions than apply may evaluate.
+fn failing_nested_txns() -> Request {
     let nested = |number: u32| {
         let version = u32::from(number >= 100);
         TxnOp::Txn(
@@ -87,15 +86,73 @@ fn failing_nested_transactions_may_exceed_compare_limit() {
                 .unwrap(),
         )
     };
+    Request::Txn(Txn { compares: Vec::new(), success: (0..3000).map(nested).collect(), failure: Vec::new() })
+}
+
+#[track_caller]
+fn assert_nested_results(response: &str) {
+    let counts = ["then: put", "else: put"].map(|branch| response.matches(branch).count());
+    assert_eq!(counts, [100, 2900], "{response}");
+}
+
+#[test]
+fn failing_nested_transactions_may_exceed_compare_limit() {
+    let mut cluster = cluster(3);
     for member in 1..=3 {
-        let txn = Txn { compares: Vec::new(), success: (0..3000).map(nested).collect(), failure: Vec::new() };
-        let response = run(&mut cluster, member, Request::Txn(txn));
-        assert_eq!(
-            ["then: put", "else: put"].map(|branch| response.matches(branch).count()),
-            [100, 2900],
-            "{response}"
-        );
+        assert_nested_results(&run(&mut cluster, member, failing_nested_txns()));
     }
+}
+
+#[test]
+fn failing_nested_transactions_apply_right_after_an_election() {
+    let mut cluster = cluster(3);
+    let old = leader(&mut cluster);
+    cluster.crash(old);
+    let survivors = [old % 3 + 1, (old + 1) % 3 + 1];
+    while survivors.iter().any(|id| cluster.engine(*id).status().leader.is_none_or(|it| it.0 == old)) {
+        cluster.pass(1, None).unwrap();
+    }
+    let follower = survivors.into_iter().find(|id| cluster.engine(*id).status().leader.unwrap().0 != *id);
+    cluster.out.clear();
+    cluster.ask(follower.unwrap(), false, failing_nested_txns());
+    cluster.pass(300, None).unwrap();
+    assert_nested_results(&cluster.out);
+}
+
+/// Restarts a follower, and makes it forward `failing_nested_txns` before the leader has probed it. Returns
+/// the IDs of the leader and the follower.
+fn forward_after_restart(cluster: &mut Cluster) -> (u64, u64) {
+    let leader = leader(cluster);
+    let follower = leader % 3 + 1;
+    cluster.crash(follower);
+    cluster.start(follower);
+    while cluster.engine(follower).status().leader.is_none() {
+        cluster.pass(1, None).unwrap();
+    }
+    cluster.out.clear();
+    cluster.ask(follower, false, failing_nested_txns());
+    cluster.run().unwrap();
+    (leader, follower)
+}
+
+#[test]
+fn failing_nested_transactions_apply_right_after_a_restart() {
+    let _probe = crate::simulation::require_probe("swap_awaited_report");
+    let mut cluster = cluster(3);
+    forward_after_restart(&mut cluster);
+    cluster.pass(300, None).unwrap();
+    assert_nested_results(&cluster.out);
+}
+
+#[test]
+fn failing_nested_transactions_are_rejected_if_their_member_never_reports() {
+    let mut cluster = cluster(3);
+    let (leader, follower) = forward_after_restart(&mut cluster);
+    cluster.cut.insert((follower, leader));
+    let overtaking = run(&mut cluster, leader, Request::Put(put_request("k", "v", 0, false)));
+    assert!(overtaking.contains("put"), "other writes do not wait for the report");
+    cluster.pass(2500, None).unwrap();
+    assert!(cluster.out.contains("too many keys compared"), "{}", cluster.out);
 }
 
 #[test]
